@@ -25,11 +25,11 @@ const FILES: &[&str] = &[
     "storage.proto",
 ];
 
-/// vtctl prints these messages as they are, so their fields and the order of those are public. `coordinator/vtctl/tests/json`
-/// pins both.
+/// Protobuf messages that vtctl prints as JSON unconverted, so their fields and field order are a public interface. The
+/// test in `coordinator/vtctl/tests/json` checks both.
 const PRINTED: &str = "ClusterView ConnectedCertificate CoordinatorView Count Evidence Finding \
     ListCertificatesResponse LostTransactions TableDifference TaskProblem TendStoreResponse";
-/// vtctl also reads these from files.
+/// Protobuf messages that vtctl both prints unconverted and parses from files.
 const PRINTED_AND_READ: &str =
     "FinishedEpoch Hold RestoreFacts Revocation RoutingRule RoutingRules Store";
 const NULL_IF_EMPTY: &str = r#"serialize_with = "null_if_empty""#;
@@ -41,7 +41,7 @@ const SERDE_FIELDS: &[(&str, &str)] = &[
         r#"skip_serializing_if = "Option::is_none""#,
     ),
     ("RoutingRules.rules", "default"),
-    // Vitess writes both spellings.
+    // Accept camelCase too, because Vitess writes routing rules in both snake_case and camelCase.
     ("RoutingRule.from_table", r#"alias = "fromTable""#),
     ("RoutingRule.to_tables", r#"default, alias = "toTables""#),
 ];
@@ -80,7 +80,7 @@ fn main() -> Result<(), Box<dyn Error>> {
             "CreateUserRequest",
             "ChangeUserRequest",
         ])
-        // One encoding of a change is sent to every subscriber.
+        // Use `Bytes`, so that a change is encoded once and shared by all subscribers.
         .bytes(".vitrail.v1.RecordsUpdate.changes")
         // Encoded once and shared by all subscribers.
         .bytes(".vitrail.v1.RoutingUpdate")

@@ -98,7 +98,7 @@ pub async fn run(config: Config, config_path: PathBuf) -> anyhow::Result<()> {
     let (incoming, live) = open_http_port(&config, &mut registry).await?;
     let shared = Connections::new(&config, live.clone());
 
-    // The routing snapshots received from coordinators since this start. The users' accounts are kept from them.
+    // The routing snapshots received from coordinators since startup. The users' MySQL accounts are synced to them.
     let snapshots = watch::Sender::new(Arc::default());
     let supervised = start_supervisor(
         &config,
@@ -135,7 +135,7 @@ pub async fn run(config: Config, config_path: PathBuf) -> anyhow::Result<()> {
     let requests = Dispatcher::new(&config, inspector, router.as_ref(), &shared.tasks);
     let (streams, link) = ((&shared, supervised.as_ref()), (name(&config), questions));
     start_streams(streams, link, requests, (&cancel, &mut tasks));
-    // Also without a router: the tablet needs the users' accounts for the routers of other hosts.
+    // Watch the routing even without a router: mysqld needs the users' accounts for other hosts' routers.
     let publish = RoutingPublisher(topology.clone(), snapshots);
     let routing = routing_watch(&config, &shared, router.as_ref(), publish, kept);
     tasks.spawn(routing.run(cancel.clone()));
@@ -311,10 +311,10 @@ impl Publish for RoutingPublisher {
     }
 }
 
-/// A running supervisor, where it receives desired states, and the cluster id that it has stored.
+/// A supervisor's handle, the channel that sends it desired states, and the cluster id that it has stored.
 type Supervised = (Handle, watch::Sender<Option<Arrival>>, String);
 
-/// Starts the streams that carry requests: the tablet's, if there is one, and the routers'.
+/// Starts the gRPC streams to the coordinators that carry requests: the tablet's, if any, and the router's.
 fn start_streams(
     (shared, supervised): (&Connections, Option<&Supervised>),
     (router, questions): (String, Questions),
@@ -397,7 +397,7 @@ async fn start_supervisor(
     Ok(Some((handle, arrivals, known)))
 }
 
-/// The program and configuration with which to start the guard. `None` under systemd, where the guard is its own unit.
+/// The program and configuration for starting the guard, mysqld's parent process. `None` if systemd starts it.
 fn guard_program(config_path: &Path) -> anyhow::Result<Option<(PathBuf, PathBuf)>> {
     if env::var_os("NOTIFY_SOCKET").is_some() {
         return Ok(None);
@@ -412,7 +412,7 @@ fn guard_program(config_path: &Path) -> anyhow::Result<Option<(PathBuf, PathBuf)
     Ok(Some((program, config)))
 }
 
-/// Spans are sent from here, not from the router's threads, which are busy with statements.
+/// Starts the task that exports trace spans, so that the router's threads need not send them.
 fn start_tracing(
     config: &Config,
     registry: &mut Registry,

@@ -122,7 +122,7 @@ pub struct TracingConfig {
     pub collector: Endpoint,
     /// One in this many statements starts a new trace. `None`: only statements that clients trace get spans.
     pub one_of: Option<NonZeroU32>,
-    /// Servers get the ids of traced statements, in a comment.
+    /// Whether a traced statement's trace id is passed to MySQL, in an SQL comment.
     pub tell_server: bool,
 }
 

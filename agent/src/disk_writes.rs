@@ -5,8 +5,7 @@ use std::{io, sync::Arc, time::Duration};
 
 use tokio::{sync::Mutex, time::timeout};
 
-/// The timeout for a small write. That takes milliseconds, or seconds on a busy disk, but never this long on a working
-/// one.
+/// The timeout for a small disk write. A working disk needs milliseconds, or a few seconds when it is busy.
 const LIMIT: Duration = Duration::from_secs(10);
 
 /// Runs the writes to one location, one at a time.

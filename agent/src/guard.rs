@@ -33,7 +33,7 @@ pub const INITIALISING_FILE: &str = ".vitrail-initialising";
 /// The guard's own log, if it is started detached.
 pub const LOG_FILE: &str = "guard.log";
 
-/// How long to wait for a killed process to release its lock. It frees its memory sooner, even on a busy machine.
+/// How long to wait for a killed process to release its file lock. Exiting takes less, even on a busy machine.
 const HOLDER_END_TIME_MAX: Duration = Duration::from_secs(3);
 const HOLDER_LOOK_PAUSE: Duration = Duration::from_millis(20);
 
@@ -81,10 +81,10 @@ impl GuardError {
 /// Runs the guard until SIGTERM or SIGINT, and returns after mysqld has exited. Call it before any other thread exists:
 /// a thread that does not block these signals would receive them, and end the process.
 pub fn run(config: &GuardConfig) -> Result<(), GuardError> {
-    // Detach from the terminal and the agent's process group. This fails if systemd already made the guard a leader.
+    // Detach from the terminal and the agent's process group. Under systemd this is already done, and the call fails.
     let _ = nix::unistd::setsid();
     let signals = termination_signals();
-    // Blocked here, before any thread exists, so that the waiting thread alone receives them. mysqld sets its own mask.
+    // Block these signals before any thread exists, so that only the signal thread gets them. mysqld sets its own mask.
     signals.thread_block().map_err(GuardError::Signals)?;
 
     let _lock = take_lock(&config.data_dir)?;

@@ -20,7 +20,7 @@ use vt_tls::listen::{Incoming, Limits};
 
 use crate::{metrics, mysqld::server_metrics::ServerMetrics, uplink::report::Outgoing};
 
-/// Enough for Prometheus, a load balancer and a few people. The handshake limit matches the other listeners.
+/// HTTP limits, enough for Prometheus, a load balancer and a few people. The other ports allow as many handshakes.
 pub const LIMITS: Limits = Limits {
     connections: 256,
     connections_per_address: 256,
@@ -43,7 +43,7 @@ pub struct Pages {
     pub coordinator: watch::Receiver<bool>,
     /// Returns the current routing snapshot, or `None` if there is no router.
     pub routing: Box<dyn Fn() -> Option<Arc<RoutingSnapshot>> + Send + Sync>,
-    /// Set once everything has been started.
+    /// Set once all components of the agent have been started.
     pub started: watch::Receiver<bool>,
 }
 

@@ -14,7 +14,7 @@ use vt_proto::report::{DiskState, MysqldState, Report, ThreadState, WriteCause};
 /// The Content-Type header of the metrics page.
 pub const CONTENT_TYPE: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
 
-/// An action and how it ended.
+/// The metric labels of a supervisor action: its name and its outcome.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
 pub struct ActionLabels {
     action: String,
@@ -264,7 +264,7 @@ impl SupervisorMetrics {
         ));
     }
 
-    /// Counts an action.
+    /// Counts a supervisor action by its name, and by whether it succeeded (`well`).
     pub fn acted(&self, action: &Action, well: bool) {
         let labels = ActionLabels {
             action: action.name().to_owned(),
@@ -277,7 +277,7 @@ impl SupervisorMetrics {
 /// Encodes all metrics of a registry in the Prometheus text format.
 pub fn text(registry: &Registry) -> String {
     let mut text = String::new();
-    // Writing to a string does not fail; an empty page would show it.
+    // Writing to a string cannot fail, so the result is ignored.
     let _ = encode(&mut text, registry);
     text
 }

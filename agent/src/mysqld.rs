@@ -93,7 +93,7 @@ impl Layout {
         self.mysql_dir.join(OWNER_FILE).try_exists()
     }
 
-    /// The file that an operator creates to declare this tablet's data lost. It permits one new data directory.
+    /// The file that an operator creates to declare this tablet's data lost. The agent then initialises new data once.
     pub fn given_up(&self) -> PathBuf {
         self.data_dir.join("data-given-up")
     }

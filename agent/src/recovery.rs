@@ -48,8 +48,8 @@ impl Recovery {
         cancel.run_until_cancelled(work).await;
     }
 
-    /// Whether this is an open primary. A MySQL that is too old for atomic commits needs the tables too, for the owners of
-    /// applications' XA transactions.
+    /// Whether this is a writable primary. Even a MySQL too old for atomic commits needs their tables, which also
+    /// record the owners of applications' XA transactions.
     fn is_on_duty(&self) -> bool {
         let reports = self.reports.borrow();
         reports.as_ref().is_some_and(|it| {
@@ -58,7 +58,7 @@ impl Recovery {
         })
     }
 
-    /// A replica set without shards may be a clone for a move. Its branches then belong to the source and end as there.
+    /// Whether this replica set has shards. If not, it may be a move's clone, whose source decides its XA branches.
     fn has_shards(&self) -> bool {
         let (snapshot, reports) = (self.topology.load(), self.reports.borrow());
         let mut shards = snapshot.keyspaces.iter().flat_map(|it| &it.shards);

@@ -70,13 +70,13 @@ impl Dispatcher {
         })
     }
 
-    /// None: the request gets no answer, and the leader lists this agent as silent.
+    /// Runs the handler for a request. With `None` no answer is sent, and the leader lists this agent as silent.
     async fn dispatch(
         &self,
         request: &AgentRequest,
         stream: Stream,
     ) -> Result<Option<AgentAnswer>, String> {
-        // The leader relays requests of other routers on the routers' stream, so that one must not reach the data.
+        // Other routers' requests are relayed on the routers' stream, so its requests get no access to the tablet.
         let tablet = self.tablet.as_ref().filter(|_| stream == Stream::Tablet);
         let tablet = tablet.ok_or(UNSUPPORTED);
         let mut answer = AgentAnswer::default();
@@ -111,7 +111,7 @@ impl Dispatcher {
             What::DropSchemas(it) => {
                 answer.dropped_schemas = Some(tablet?.schemas.drop_all(it).await?);
             }
-            // The leader carries these out itself.
+            // The leading coordinator handles these requests itself, so an agent refuses them.
             What::AlterVschema(_)
             | What::ChangeKeyspace(_)
             | What::Workflow(_)

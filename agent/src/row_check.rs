@@ -44,7 +44,7 @@ pub struct RowChecker {
     tls: ClientTls,
     reports: watch::Receiver<Option<Arc<Outgoing>>>,
     state: watch::Sender<RowCheck>,
-    /// The latest orders, which the loop carries out.
+    /// The latest requests to start or cancel a row check, which the checker's loop carries out.
     orders: Mutex<Orders>,
 }
 
@@ -56,7 +56,7 @@ struct Orders {
 }
 
 impl RowChecker {
-    /// Loads the stored result into `state`. It must be there before the first report.
+    /// Loads the last row check's saved result into `state`. Call it before the agent sends its first report.
     pub fn new(
         config: &Config,
         tls: ClientTls,
@@ -91,7 +91,7 @@ impl RowChecker {
         })
     }
 
-    /// Accepts an order and returns the check's state. A check counts as running while its order is pending.
+    /// Queues a request to start or cancel a row check, and returns its state. A queued start counts as running.
     pub fn answer(&self, order: &RowCheckOrder) -> RowCheck {
         let mut orders = self.orders.lock().unwrap_or_else(PoisonError::into_inner);
         let mut check = self.state.borrow().clone();

@@ -115,7 +115,7 @@ pub struct StateFile {
 }
 
 impl StateFile {
-    /// Reads the state file. Without one, the tablet starts with no promises and no acknowledged transactions.
+    /// Reads the state file. Without one, the tablet starts with no promised epoch and no acknowledged transactions.
     pub fn open(data_dir: &Path) -> Result<Self, StateError> {
         let path = data_dir.join(STATE_FILE);
         let damaged = |reason: String| StateError::Damaged {

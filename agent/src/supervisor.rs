@@ -57,17 +57,17 @@ mod writes;
 
 /// The interval between observations while nothing is happening.
 const OBSERVE_PERIOD: Duration = Duration::from_millis(100);
-/// The interval between observations while others wait for a local change that only polling can detect.
+/// The polling interval while other hosts wait for a change in this mysqld that only polling can detect.
 const OBSERVE_PERIOD_AWAITING: Duration = Duration::from_millis(10);
-/// The interval between observations during a change elsewhere. Faster polling would take CPU time from it.
+/// The polling interval while another host makes a change, such as a promotion. Faster polling would take its CPU time.
 const OBSERVE_PERIOD_HOT: Duration = Duration::from_millis(30);
 /// The interval between observations while mysqld is starting. Each costs a login attempt.
 const OBSERVE_PERIOD_STARTING: Duration = Duration::from_millis(30);
-/// How long after a change of the desired state, or of mysqld's process, observation stays quick.
+/// How long mysqld is polled faster after the desired state changes, or after mysqld starts or exits.
 const HOT: Duration = Duration::from_secs(3);
 /// The pause after a failed action.
 const PAUSE_AFTER_FAILURE: Duration = Duration::from_millis(20);
-/// How long an observation may be reused after an action whose effect on it is predictable.
+/// How long mysqld's last observed state may be reused after an action whose effect on it is predictable.
 const OBSERVATION_LASTS: Duration = Duration::from_millis(50);
 /// The capacity of the channel for results of background work, which runs one at a time.
 const WORK_ENDS_MAX: usize = 4;
@@ -81,7 +81,7 @@ pub struct Handle {
     pub account_problem: watch::Receiver<String>,
 }
 
-/// A piece of work and how it ended.
+/// A finished piece of background work and its result.
 type WorkEnd = (Work, Result<(), String>);
 
 /// The state of the supervisor's loop.
@@ -99,7 +99,7 @@ pub struct Supervisor {
     installs: mpsc::Receiver<Install>,
     work_ends: (mpsc::Sender<WorkEnd>, mpsc::Receiver<WorkEnd>),
     work: Option<JoinHandle<()>>,
-    /// The task of the latest `Work::Push`. It replaces an earlier one, whose result nobody needs.
+    /// The latest task that writes a row to release waiting commits. It replaces any earlier one.
     push: Option<JoinHandle<()>>,
     /// The task of `Work::Confirm`, which writes a row that a coordinator is waiting for.
     confirm: Option<JoinHandle<()>>,
@@ -181,7 +181,7 @@ impl Supervisor {
         let is_ordered = self.take_arrival().await;
         self.take_install().await;
         let has_worked = self.take_work_ends();
-        // Discard the prediction if background work has finished since, or that work would be started again.
+        // Discard the predicted state if background work has finished since, or that work would be started again.
         let foreseen = self.foreseen.take().filter(|(_, seen)| {
             !has_worked && seen.elapsed() < OBSERVATION_LASTS && !self.host.guard_has_spoken()
         });
@@ -196,7 +196,7 @@ impl Supervisor {
             None => {
                 let (observed, seen) = (self.look().await, Instant::now());
                 let step = self.next_step(&observed, self.now_ms());
-                // Report only a real observation, made after all the actions that the report covers.
+                // Report only a state that was really read from mysqld after the last action, never a predicted one.
                 self.publish(&observed, &step);
                 (observed, seen, step)
             }
@@ -255,7 +255,7 @@ impl Supervisor {
         self.recalled = Some(desired);
     }
 
-    /// Saves the current desired state on disk. How to use it is decided at the next start.
+    /// Saves the current desired state on disk, for a start of the agent without a coordinator.
     async fn keep_order(&self) -> Result<(), String> {
         let cluster = self.state.state().cluster_id.clone();
         let (Some(cluster), Some(desired)) = (cluster, self.desired.clone()) else {
@@ -476,8 +476,8 @@ impl Supervisor {
         }
     }
 
-    /// Waits for the next event or observation. Returns true if the last observation is enough for the next step: after
-    /// an epoch's first row is written, or when a desired state arrives.
+    /// Waits for the next event or poll. Returns true if mysqld need not be polled again before the next step: after a
+    /// new primary's first row is written, or when a desired state arrives.
     async fn wait(&mut self, is_blocked: bool) -> bool {
         let is_hot = Instant::now() < self.hot_until;
         // Background work reports its own end, so it needs no fast polling.
@@ -512,7 +512,7 @@ impl Supervisor {
         matches!(self.goal(), Some(Goal::Demote { .. }))
     }
 
-    /// Whether writers are waiting for something that the next observation may find.
+    /// Whether a failover or switchover is waiting for this tablet, so that it should be polled quickly.
     fn is_awaited(&self) -> bool {
         match self.goal() {
             Some(Goal::Replica { candidacy, .. }) => *candidacy != Candidacy::None,

@@ -34,7 +34,7 @@ const FAREWELL: Duration = Duration::from_millis(300);
 /// The OOM score that makes the kernel kill a task before the tablet's mysqld.
 const OOM_SCORE: &str = "800";
 
-/// Runs one task. With `is_background`, no writer waits for it, so it gets a low priority.
+/// Runs one task. If `is_background`, no application waits for the task, so it gets a low CPU priority.
 pub fn run(config: Config, is_background: bool) -> anyhow::Result<()> {
     as_child(config, is_background, serve)
 }

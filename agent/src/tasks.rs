@@ -39,7 +39,7 @@ mod usage;
 pub mod workflows;
 
 const PERIOD: Duration = Duration::from_millis(200);
-/// How long an archiver keeps running after its epoch has ended, because it may hold data that exists nowhere else.
+/// How long an archiver keeps running after its primary is replaced, because it may hold data that exists nowhere else.
 const LINGER: Duration = Duration::from_secs(3);
 const INSTALL_RETRY: Duration = Duration::from_secs(5);
 /// The file with the last task order, with which archiving continues while no coordinator answers.
@@ -158,7 +158,7 @@ impl Runner {
                         short_of_space: purging.said(),
                     })
                 }));
-            // Do not save the order during a change of primary, which needs the same disk.
+            // Do not save the task list during a change of primary, which needs the same disk.
             let is_calm = desired.tasks.as_ref().is_none_or(|it| it.reign.is_some());
             if desired.tasks != before
                 && is_calm
@@ -169,7 +169,7 @@ impl Runner {
         }
     }
 
-    /// Starts and stops tasks. Jobs run only if the order came from a coordinator, not from the saved file.
+    /// Starts and stops tasks. Backup jobs run only if `tasks` came from a coordinator, not from the saved file.
     async fn follow(&mut self, tasks: Option<&Tasks>, is_live: bool) {
         let archived = tasks.and_then(|it| it.archived.clone());
         self.purger
@@ -192,7 +192,7 @@ impl Runner {
 
     fn keep_archiver(&mut self, tasks: &Tasks) {
         let Some(reign) = tasks.reign.as_ref().filter(|_| tasks.archives) else {
-            // The server at the old address may soon write another lineage.
+            // Stop the archiver at once after a restore, because its source may soon write a different history.
             let is_over = self.archiver_wanted.elapsed() > LINGER;
             self.archiver
                 .take_if(|(old, _)| is_over || old.lineage != tasks.lineage);

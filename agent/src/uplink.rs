@@ -29,15 +29,15 @@ pub mod saved_desired;
 /// The settings and state that all of this agent's connections to the coordinators share.
 #[derive(Clone, Default)]
 pub struct Connections {
-    /// In the order in which this agent tries them.
+    /// The coordinators' addresses, in the order in which this agent tries them.
     pub coordinators: Vec<Endpoint>,
-    /// None: plaintext.
+    /// The agent's TLS configuration, or `None` for plaintext connections.
     pub tls: Option<Live>,
     /// The id of the agent's cluster; empty before the first contact with a coordinator.
     pub cluster_id: watch::Sender<String>,
-    /// Whether a leader listens.
+    /// Whether the agent is connected to the leading coordinator.
     pub connected: watch::Sender<bool>,
-    /// The connection of the tablet to the leader.
+    /// The tablet's gRPC channel to the leading coordinator, while it is connected.
     pub leader: watch::Sender<Option<Channel>>,
     pub tasks: TaskChannels,
 }
@@ -53,7 +53,7 @@ impl Connections {
         }
     }
 
-    /// Adopts the tablet's cluster id, unless the router already knows that of a newer coordinator group.
+    /// Adopts the tablet's cluster id, unless the router already knows a newer id of the same cluster.
     pub fn learn_cluster_id(&self, of_tablet: &str) {
         if !of_tablet.is_empty() && kinship(&self.cluster_id.borrow(), of_tablet) != Kinship::Newer
         {
@@ -69,9 +69,9 @@ pub enum Stream {
     Routers,
 }
 
-/// Both streams pass the leader's requests to it.
+/// Handles the leading coordinator's requests, from both the tablet's stream and the routers' stream.
 pub trait RequestHandler: Send + Sync {
-    /// The future must run to its end even if the stream ends, because it may be changing data. None: send no answer.
+    /// Answers a request; `None` sends no answer. The future must finish even if the stream ends: it may change data.
     fn answer(
         self: Arc<Self>,
         request: AgentRequest,

@@ -178,7 +178,7 @@ fn start(data_dir: &Path) -> Result<()> {
     let opened = began.elapsed();
     let mut stored = storage.load()?;
     let loaded = began.elapsed();
-    // The dummy entries are not valid commands, so they stay uncommitted, like a real log tail until a leader is heard.
+    // The dummy entries are not valid commands, so they stay uncommitted, as a real log's tail does at startup.
     stored.hard_state.commit = INDEX;
     let config = MemberConfig {
         cluster_id: "bench-1".to_owned(),

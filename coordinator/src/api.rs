@@ -83,11 +83,11 @@ struct AgentServices {
     workflows: workflows::Workflows,
     deadlocks: deadlocks::DeadlockSearch,
     leadership: Leadership,
-    /// Ends all streams.
+    /// Cancelled to end all streams.
     stop: CancellationToken,
 }
 
-/// All services but the transport of raft. `stop` ends the long streams, so that the server can end.
+/// Builds all gRPC services except the raft transport. `stop` ends long-lived streams, so that the server can stop.
 pub fn routes(
     node: &Handle,
     restores: Restores,
@@ -149,8 +149,8 @@ fn require_leader(status: &NodeStatus) -> Result<(), Status> {
     Err(error::not_leader(leader.filter(|_| !itself)))
 }
 
-/// Refuses a caller from another cluster. `given` is empty if the caller has no cluster id yet. A caller that knows an
-/// earlier group of this cluster is accepted; one that knows a newer group is refused.
+/// Refuses a caller from another cluster; `given` is empty if it has no cluster id yet. An id from before a restore of
+/// this cluster's coordinators is accepted, and one from a later restore is refused.
 fn require_cluster(status: &NodeStatus, given: &str) -> Result<(), Status> {
     if given.is_empty() || given == status.cluster_id {
         return Ok(());

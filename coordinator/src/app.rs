@@ -153,7 +153,7 @@ impl App {
         let routes = api::routes(&self.handle, restores, stores, routers, &stop_servers)?;
         let routes =
             console.add_services(routes.add_service(raft.service()).add_service(certificates));
-        // A member without a group has no revocation list yet, and must be reachable to get one.
+        // Only a member of a group waits for its revocation list. A new member must be reachable to get one.
         let stored_list = revoked.filter(|_| group.borrow().is_some());
         let grpc = serve_grpc(self.incoming, routes, stored_list, stop_servers.clone());
         let grpc = spawn(grpc);
@@ -240,7 +240,7 @@ impl Beginning {
         node.run(stop).await
     }
 
-    /// The initial state from a topology backup. If that is refused, sends the caller the reason and returns None.
+    /// The initial state from a topology backup. If the backup is refused, tells the caller why and returns None.
     fn restored(&mut self, wanted: Wanted) -> Option<FoundGroup> {
         let state = restore::from_backup(wanted.state, self.alone.clone(), &self.me.cluster);
         match state {
@@ -266,8 +266,8 @@ impl Beginning {
 
     fn load(mut self, found: FoundGroup) -> anyhow::Result<Node> {
         if let Some(state) = &found.first {
-            // The snapshot is stored before the directory is bound to the cluster: after a crash in between, it
-            // supplies the id.
+            // The snapshot is stored before the cluster id is written to the directory: after a crash in between, the
+            // id is read from the snapshot.
             let stored = Stored::bootstrap(
                 state.coordinators.keys().copied().collect(),
                 state.applied,

@@ -10,7 +10,6 @@ mod security;
 /// The most members in a configuration: five, one more during a replacement, and one spare.
 const MEMBERS_MAX: usize = 7;
 
-/// How logs are written.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum LogFormat {
     #[default]
@@ -30,7 +29,7 @@ pub struct Config {
     pub http_listen: SocketAddr,
     /// Where each member serves gRPC, as host:port.
     pub members: BTreeMap<u64, String>,
-    /// None: everything is plaintext, on loopback.
+    /// The TLS certificate files. None: all connections are plaintext, and allowed only on loopback.
     pub tls: Option<TlsFiles>,
     /// The limits on incoming connections.
     pub limits: Limits,

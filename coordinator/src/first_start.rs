@@ -43,7 +43,7 @@ pub struct FoundGroup {
     pub contacts: BTreeMap<u64, String>,
 }
 
-/// Who this member is.
+/// This member's identity and configured peers, as it presents them to the other coordinators.
 pub fn introduction(config: &Config, directory_id: &str) -> Introduction {
     Introduction {
         cluster: config.cluster.clone(),

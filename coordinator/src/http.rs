@@ -75,7 +75,7 @@ async fn metrics_text(State(page): State<Page>) -> impl IntoResponse {
         let observe = page.handle.read(false, move |core, status| {
             metrics.topology.observe(ClusterView { core, status });
         });
-        // A timeout is ignored: the other metrics matter most when the loop does not respond.
+        // A timeout is ignored, so that the other metrics are still served when the main loop hangs.
         drop(timeout(OBSERVE_TIME_MAX, observe).await);
         *observed = Some(Instant::now());
     }

@@ -216,7 +216,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_recorded_format_only_rises() {
+    fn the_format_version_recorded_in_the_data_directory_never_decreases() {
         let directory = tempfile::tempdir().unwrap();
         for (format, expected) in [
             (3, "topology 3\n"),

@@ -183,7 +183,7 @@ impl Metrics {
     /// Renders all metrics as text for Prometheus.
     pub fn text(&self) -> String {
         let mut text = String::new();
-        // Writing to a string does not fail; an empty page would show it.
+        // Writing to a string cannot fail. If it did, the metrics page would be empty.
         match encode(&mut text, &self.registry) {
             Ok(()) => text,
             Err(_) => String::new(),

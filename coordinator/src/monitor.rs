@@ -31,7 +31,7 @@ pub struct CurrentFindings {
     pub findings: Vec<Finding>,
     since_ms: BTreeMap<(FindingId, RecordKey), u64>,
     at_ms: u64,
-    /// The last time at which this member was seen to know a leader.
+    /// The last time at which this member knew a leader.
     had_leader_at_ms: Option<u64>,
 }
 
@@ -139,7 +139,7 @@ impl Monitor {
         kept.clone()
     }
 
-    /// Runs as long as the coordinator does.
+    /// Recomputes the findings periodically and updates their metrics, until the coordinator stops.
     pub async fn keep(self: Arc<Self>, node: Handle, metrics: Arc<Metrics>) {
         let mut counts = BTreeMap::new();
         loop {

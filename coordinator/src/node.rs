@@ -1,4 +1,4 @@
-//! The coordinator's main loop: passes all input to the pure member, and carries out its output.
+//! The coordinator's main loop: passes all input to `Member`, the I/O-free Raft state machine, and runs its output.
 //!
 //! Nothing else touches the member or the disk queue. The loop never blocks: the disk has its own thread.
 
@@ -50,7 +50,7 @@ use published::Published;
 
 /// The most messages and requests that the loop takes before it processes them. They share one flush.
 const TAKEN_AT_ONCE_MAX: usize = 512;
-/// The time limit for taking messages and requests, because a late tick counts as a stall of the machine.
+/// The time limit for collecting one batch of messages and requests, because a late tick counts as a machine stall.
 const TAKING_AT_ONCE_MAX: Duration = Duration::from_millis(TICK_MS);
 
 /// The identity and addresses of this member.

@@ -44,7 +44,7 @@ impl Relay {
         Self { node, lost, dialer }
     }
 
-    /// Runs until `stop`.
+    /// Relays the leader's routing updates until `stop` is cancelled.
     pub async fn run(self, stop: CancellationToken) {
         stop.run_until_cancelled(self.follow()).await;
     }
@@ -64,14 +64,14 @@ impl Relay {
         }
     }
 
-    /// Follows the current leader, which may be this member, until that ends. Fails only if no leader is reached.
+    /// Receives routing from the current leader, if that is another member. Fails only if no leader is reached.
     async fn hear(
         &self,
         status: &mut watch::Receiver<NodeStatus>,
         without: Instant,
     ) -> Result<(), Status> {
         let known = |status: &NodeStatus| status.is_leader || leader(status).is_some();
-        // Past the deadline it still waits for one `PAUSE`, so that a new leader is noticed soon.
+        // Even past the deadline, waits one `PAUSE` for a leader, so that a new one is noticed soon.
         let until = without.max(Instant::now() + PAUSE);
         let found = timeout_at(until, async {
             let found = status.wait_for(known).await;
@@ -144,7 +144,7 @@ impl Relay {
             match read_update(message, current.as_deref()) {
                 Ok(update) => self.node.relay(update).await,
                 Err(error) => {
-                    // The watch is then reopened from the last known version.
+                    // After this error, the routing stream is reopened from the last known version.
                     warn!(%error, "a routing update from the leader is invalid");
                     return Status::data_loss(error.to_string());
                 }

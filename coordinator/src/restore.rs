@@ -31,7 +31,7 @@ use crate::{
 /// The capacity of the queue of restore requests. A member accepts only one restore.
 const WANTED_MAX: usize = 1;
 
-/// A request that a member without a group start a new group with this topology.
+/// A request to start a new coordinator group from this topology, sent to a member that is in no group.
 pub struct Wanted {
     pub state: State,
     /// Receives the log index at which the new group starts, or the reason for a refusal.
@@ -99,7 +99,7 @@ fn begin(config: &Config, storage: &mut DiskStorage, state: &State) -> anyhow::R
     Ok(storage.bind(&state.cluster_id)?)
 }
 
-/// Turns what this member has stored into a group of one, after the others were lost for good. The process must not run.
+/// Makes this stopped member's data a group of one, after all other members were permanently lost.
 pub fn recover(config: &Config, yes: bool) -> anyhow::Result<()> {
     let mut storage = DiskStorage::open_checked(&config.data_dir, config.member_id)?;
     let identity = storage.identity().clone();

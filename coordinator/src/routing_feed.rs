@@ -141,8 +141,8 @@ impl RoutingFeed {
         Some(self.whole(&current, after).piece())
     }
 
-    /// The full snapshot: the cached one if the deltas since then are small, or else encoded now. The cached one must
-    /// be newer than `after`, since a subscriber that got further at another member would reject it and its deltas.
+    /// The full snapshot: the cached one if the deltas since then are small, or else encoded now. The cached one is
+    /// used only if it is newer than `after`, the subscriber's version, or the subscriber would reject it.
     fn whole(&self, current: &RoutingSnapshot, after: Option<RoutingVersion>) -> Full {
         let mut full = self.full.lock().unwrap_or_else(PoisonError::into_inner);
         let leads_on = |kept: &&Full| after.is_none_or(|after| kept.version > after);

@@ -41,7 +41,7 @@ pub use whole_commits::{Agreement, Scope};
 
 /// The most threads for blocking file I/O and compression.
 const BLOCKING_THREADS_MAX: usize = 16;
-/// How often a finding is proposed when it conflicts with other commits.
+/// The most attempts to commit a result of store maintenance when it conflicts with other commits.
 const CONFLICTS_MAX: usize = 5;
 
 /// The leader's access to the backup stores, and the results of its last scans.
@@ -60,7 +60,7 @@ pub struct Ledger {
     reign: Option<OpenEpoch>,
     backups: Vec<Backup>,
     log_from_ms: u64,
-    /// The archiver has reported that it lacks no write up to this time. 0: unknown.
+    /// The binary log archiver has reported that all writes up to this time are archived. 0: unknown.
     fresh_ms: u64,
 }
 
@@ -176,7 +176,7 @@ impl Stores {
             .with_context(|| format!("replica set {set} is no longer backed up"))
     }
 
-    /// Commits a finding to the records. Returns false if it changes nothing.
+    /// Commits a result of store maintenance to the backup records. Returns false if it changes nothing.
     async fn note(&self, ledger: &Ledger, finding: Finding) -> anyhow::Result<bool> {
         for _ in 0..CONFLICTS_MAX {
             let (policy, finding) = (ledger.policy.clone(), finding.clone());

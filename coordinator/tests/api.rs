@@ -451,7 +451,7 @@ async fn applying_a_vschema_adds_tables_or_replaces_all() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_keyspace_in_use_is_not_deleted() {
+async fn a_keyspace_with_a_vschema_is_deleted_only_with_force_and_the_right_revision() {
     let (_group, mut admin, made) = with_keyspace().await;
     admin.apply_vschema(apply(&["a"], false)).await.unwrap();
     for (force, expected_revision, code) in [

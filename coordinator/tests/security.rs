@@ -339,7 +339,7 @@ async fn raft_is_undisturbed_by_certificate_rotation_and_connection_floods() {
     for id in 1..=3 {
         certify(&new, id, &group.directory, &[&new]);
     }
-    // The stream ends, because its certificate is from the CA that was removed.
+    // The routing stream ends, because its client's certificate is from the CA that is no longer trusted.
     let ended = timeout(DEADLINE, async {
         while let Ok(Some(_)) = watch.message().await {}
     });

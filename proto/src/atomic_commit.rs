@@ -11,16 +11,16 @@ use crate::{ids::ReplicaSetName, prepared, wire};
 pub const SCHEMA: &str = "vitrail";
 /// The table with one row for each transaction that may still be prepared on some replica set.
 pub const DECISIONS: &str = "commit_decisions";
-/// A table with one row. Commits lock the row in shared mode, and a consistent snapshot locks it exclusively.
+/// A one-row table. Atomic commits lock the row in shared mode, and a consistent snapshot locks it exclusively.
 pub const GATE: &str = "commit_gate";
 /// The XA format id of Vitrail's own branches: "VTR" in ASCII.
 pub const FORMAT: u64 = 0x56_54_52;
 /// The oldest MySQL version whose prepared transactions Vitrail trusts to survive a crash.
 pub const MYSQL_VERSION_MIN: u32 = 80_400;
-/// After this time an agent ends a decider that has written its row and has not been told to commit.
+/// An agent ends a transaction that has inserted its commit decision row but is still uncommitted after this time.
 pub const DECISION_SECONDS_MAX: u64 = 30;
 
-/// The suffix of the column `participants` if the branches write receipts. Older versions skip it as an invalid name.
+/// Ends the `participants` column if each XA branch inserts a row as proof of its commit. Older versions ignore it.
 const WITH_RECEIPTS: &str = ",+receipts";
 
 /// The cluster-wide unique id of a transaction.
@@ -28,7 +28,7 @@ const WITH_RECEIPTS: &str = ",+receipts";
 pub struct CommitId(pub u128);
 
 impl CommitId {
-    /// The time comes first, so that new rows go to the end of their table.
+    /// Builds an id with the time in the high bits, so that new rows go to the end of the decisions table.
     #[must_use]
     pub fn new(unix_ms: u64, random: u128) -> Self {
         Self((u128::from(unix_ms) << 80) | (random >> 48))
@@ -41,7 +41,7 @@ impl CommitId {
         u128::from_str_radix(digits, 16).ok().map(Self)
     }
 
-    /// The statement by which the decider records that these replica sets must commit their branches.
+    /// The INSERT that records the decision that these replica sets must commit their XA branches.
     #[must_use]
     pub fn insert_decision(self, participants: &[ReplicaSetName]) -> String {
         let names = Vec::from_iter(participants.iter().map(ReplicaSetName::as_str)).join(",");
@@ -57,15 +57,15 @@ impl fmt::Display for CommitId {
     }
 }
 
-/// Parses the column `participants`. A row with no participants is a receipt, or marks its transaction as rolled back.
+/// Parses the column `participants`. It is empty in a row that marks a committed XA branch or a rollback.
 #[must_use]
 pub fn participants(column: &[u8]) -> Vec<ReplicaSetName> {
     let text = String::from_utf8_lossy(column);
     text.split(',').filter_map(|it| it.parse().ok()).collect()
 }
 
-/// Whether the column `participants` says that branches write receipts, which puts even a branch without other changes
-/// in the binary log.
+/// Whether the column `participants` says that each XA branch inserts a row as proof of its commit (a receipt). That
+/// row puts even a branch without other changes in the binary log.
 #[must_use]
 pub fn has_receipts(column: &[u8]) -> bool {
     column.ends_with(WITH_RECEIPTS.as_bytes())
@@ -81,7 +81,7 @@ pub struct Xid {
 }
 
 impl Xid {
-    /// The id of this branch's receipt row. It differs from the ids of the decision and of the other receipts.
+    /// The id of the row that proves this XA branch committed. It differs from the decision's and other branches' ids.
     fn receipt(&self) -> CommitId {
         CommitId(self.id.0 ^ (u128::from(self.number) + 1))
     }
@@ -92,7 +92,7 @@ impl Xid {
         format!("INSERT INTO {SCHEMA}.{DECISIONS} (id, participants) VALUES ('{id}', '')")
     }
 
-    /// The locking read of this branch's receipt. It blocks while the branch is prepared or being committed.
+    /// A locking read of the row that proves this XA branch committed. It blocks while the branch is prepared.
     #[must_use]
     pub fn select_receipt(&self) -> String {
         let id = self.receipt();

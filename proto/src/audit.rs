@@ -140,7 +140,7 @@ words! {
 }
 
 words! {
-    /// Evidence that a decision, a metric or `vtctl` reads back. Other evidence is for people, and may have any name.
+    /// Names of audit event details that a decision, a metric or `vtctl` reads. Details for people may have any name.
     EvidenceName {
         Step = "step",
         Trigger = "trigger",
@@ -150,10 +150,10 @@ words! {
         /// The time from the first sign of trouble that the leader saw to its decision.
         DetectMs = "detect_ms",
         SwitchingMs = "switching_ms",
-        /// The time from the commit that revoked the epoch until enough tablets had answered to cover every
-        /// acknowledged write.
+        /// The time from the Raft commit that started the failover until enough tablets had answered that every
+        /// acknowledged write was on one of them.
         PromiseMs = "promise_ms",
-        /// The time from the end of `PromiseMs` until the candidate had applied its relay log.
+        /// The time from the end of the `PromiseMs` phase until the candidate primary had applied its relay log.
         DrainMs = "drain_ms",
         RevokingMs = "revoking_ms",
         EstablishingMs = "establishing_ms",

@@ -61,7 +61,7 @@ pub struct Store {
 pub struct BackupRules {
     /// The interval between scheduled backups. `None` means that backups are made only on request.
     pub every_ms: Option<u64>,
-    /// Shifts the schedule from midnight UTC.
+    /// The offset of the backup schedule from midnight UTC.
     pub at_ms: u64,
     pub archive: bool,
     pub keep_ms: u64,
@@ -69,11 +69,11 @@ pub struct BackupRules {
     pub keep_monthly: u32,
     /// The point-in-time recovery window: any moment within this period can be restored.
     pub log_ms: u64,
-    /// A slower restore raises an alarm.
+    /// The restore time above which an alarm is raised.
     pub restore_ms_max: Option<u64>,
 }
 
-/// The parent of a lineage, and the GTID set at which the lineage branched from it.
+/// Where a backup history (lineage) branched off: its parent lineage, and the GTID set at that point.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Origin {
     pub lineage: u64,
@@ -88,18 +88,18 @@ pub struct BackupPolicy {
     pub rules: BackupRules,
     /// When the rules were changed last.
     pub since_ms: u64,
-    /// The current lineage: 0, or the epoch in which the replica set resumed after a restore or an accepted data loss.
+    /// The current backup history: 0, or the epoch in which the set resumed after a restore or an accepted data loss.
     pub lineage: u64,
     pub origin: Option<Origin>,
     pub archiver: Option<TabletAlias>,
     /// The transactions that the store had at `archived_ms`. Tablets may purge them from their binary logs.
     pub archived: GtidSet,
     pub archived_ms: u64,
-    /// The newest gap of the archive for which a backup was started.
+    /// The newest GTIDs missing from the binary log archive for which a new backup has been started.
     pub gap: GtidSet,
     /// Until this time the leader is deleting unused objects, and no backup may start.
     pub collecting_until_ms: u64,
-    /// Set when an operator accepts data loss, else zero. The first open epoch from this one on starts a new lineage.
+    /// After an accepted data loss, the first writable epoch from this one on starts a new backup history. Else zero.
     pub forks_at: Epoch,
 }
 
@@ -108,7 +108,7 @@ pub struct BackupPolicy {
 pub struct CopyFacts {
     pub tablet: String,
     pub server_version: String,
-    /// The copy has at least these transactions.
+    /// The base backup contains at least these transactions.
     pub gtid: GtidSet,
     pub begin_ms: u64,
     pub end_ms: u64,
@@ -141,7 +141,7 @@ pub struct Backup {
     pub allow_primary: bool,
     /// The tablet that is currently copying or verifying this backup.
     pub worker: Option<TabletAlias>,
-    /// Incremented for each new worker, so that reports from an earlier worker are ignored.
+    /// Incremented whenever a tablet is assigned to the backup, so that reports from an earlier one are ignored.
     pub attempt: u32,
     pub failed_on: Vec<TabletAlias>,
     pub copy: Option<CopyFacts>,
@@ -183,7 +183,7 @@ pub struct Restore {
     pub replace: bool,
     pub workers: Vec<TabletAlias>,
     pub attempt: u32,
-    /// The replica set's epoch when the workers were assigned.
+    /// The replica set's epoch when tablets were assigned to the restore.
     pub epoch: Epoch,
     pub asked_ms: u64,
     pub changed_ms: u64,
@@ -225,13 +225,13 @@ impl BackupPolicy {
         }
     }
 
-    /// Whether the replica set may lack acknowledged writes of this lineage in `epoch`, so that its data belongs to a
-    /// new lineage.
+    /// Whether `epoch` comes at or after an accepted data loss. The replica set may then lack acknowledged writes, so
+    /// its backups belong to a new history (lineage).
     pub fn is_left_by(&self, epoch: Epoch) -> bool {
         self.forks_at != Epoch::ZERO && epoch >= self.forks_at
     }
 
-    /// Returns a policy with the same rules for a new lineage, which has no archive yet.
+    /// Returns a policy with the same rules for a new backup history (lineage), which has no binary log archive yet.
     #[must_use]
     pub fn forked(&self, epoch: Epoch, origin: Origin, now_ms: u64) -> Self {
         Self {

@@ -20,15 +20,15 @@ pub enum Goal {
     /// Become the primary of the epoch: apply the relay log up to `start_gtid`, then accept writes and keep doing so.
     Primary {
         start_gtid: GtidSet,
-        /// The number of semi-sync acknowledgements (k) that each write needs.
+        /// The number of semi-sync acknowledgements that each write needs.
         acks: u32,
-        /// Permits a restart of mysqld after this incarnation has exited. Without it, an exited primary stays down.
+        /// Permits restarting mysqld after the run with this number has exited. Otherwise an exited primary stays down.
         restart_after: Option<Incarnation>,
         /// Schemas that must exist.
         schemas: Vec<String>,
         schema_tasks: Vec<SchemaTask>,
-        /// Write a row, and report `confirmed` once it is acknowledged. That proves that the current ackers also have
-        /// every earlier write.
+        /// Write a row, and report `confirmed` once it is acknowledged. That proves that the current semi-sync replicas
+        /// also have every earlier write.
         confirm: bool,
         /// Lock these accounts, close their connections, and report `locked_out`.
         locked_out: Vec<String>,
@@ -36,13 +36,13 @@ pub enum Goal {
     /// For a switchover: remain the primary, give transactions `grace_ms` to finish, become read-only and report
     /// `demoted`. Never accept writes again without a new goal.
     Demote { grace_ms: u64 },
-    /// Promise the epoch, and stop the replication IO thread whatever its state. Then report `revoked`, `silent` and
-    /// the received GTID set. The applier keeps running.
+    /// Record the new epoch on disk, and stop the replication IO thread whatever its state. Then report `revoked`,
+    /// `silent` and the received GTID set. The applier keeps running.
     Revoke,
-    /// Promise the epoch, stop serving as primary by any means, and report `fenced`.
+    /// Record the new epoch on disk, stop accepting writes as primary by any means, and report `fenced`.
     Fence,
-    /// For a fenced tablet whose data is needed: after this incarnation of mysqld has exited, restart it without writes
-    /// or replication, so that its data can be read. Then report `fenced`, as for `Fence`.
+    /// For a former primary whose data is needed: after the given run of mysqld has exited, restart it without writes
+    /// or replication, so that its data can be read. Then report `fenced`.
     Reveal { restart_after: Incarnation },
     /// Replicate from the source.
     Replica {
@@ -50,11 +50,11 @@ pub enum Goal {
         source_alias: TabletAlias,
         /// Whether this replica sends semi-sync acknowledgements.
         acker: bool,
-        /// The transactions kept from each earlier epoch. Any others of a finished epoch must be cut from the binary
-        /// log before mysqld starts.
+        /// The transactions that survived each earlier primary's epoch. Any other transactions of those epochs must be
+        /// cut from the binary log before mysqld starts.
         history: Vec<FinishedEpoch>,
-        /// `Prepares`: it becomes primary soon, so it does now what writers would otherwise wait for, and reports `prepared`.
-        /// `Awaited`: writers are held until it reports that it has received everything.
+        /// Whether this replica is about to become primary. `Prepares`: it does its slow preparations now, and reports
+        /// `prepared`. `Awaited`: writes are paused until it reports that it has received everything.
         candidacy: Candidacy,
     },
 }
@@ -66,20 +66,20 @@ pub struct Desired {
     pub replica_set: ReplicaSetName,
     /// The version of this desired state, which only increases. The agent refuses and reports an older one.
     pub generation: Generation,
-    /// The epoch that the agent must promise, on disk, before it acts.
+    /// The epoch that the agent must record on disk before it acts. It then never replicates from an older primary.
     pub epoch: Epoch,
-    /// The replication accounts of the set's other tablets, and of tablets that clone it for a move. They must exist on
-    /// every server that these tablets may have to connect to.
+    /// The replication accounts of the replica set's other tablets, and of tablets that clone it to move shards. They
+    /// must exist on every server that these tablets may have to connect to.
     pub replicas: Vec<String>,
     pub goal: Goal,
     /// The external MySQL server that the replica set follows. A tablet replicates from it while its goal is `Standby`.
     pub follow: Option<Box<Follow>>,
     /// The agent's backup and restore tasks; `None` if the replica set is not backed up.
     pub tasks: Option<Box<Tasks>>,
-    /// None unless the tablet is a stable primary that has workflows to run.
+    /// The workflows (table copies) to run. `None` unless the tablet is a stable primary that has some.
     pub workflows: Option<Box<WorkflowOrders>>,
-    /// Non-empty while shards are moved here by a clone. The source is then another replica set's primary, and a tablet
-    /// that lacks these transactions must clone that primary.
+    /// Non-empty while shards are being moved to this replica set by CLONE. The replication source is then another
+    /// set's primary, and a tablet that lacks these transactions must clone that primary.
     pub clone_base: GtidSet,
 }
 

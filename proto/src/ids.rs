@@ -68,7 +68,7 @@ fn check_keyspace(text: &str) -> Result<(), NameError> {
 }
 
 impl KeyspaceName {
-    /// Whether Vitrail's first version would refuse this name. It allows at most 24 lowercase letters, digits and `_`.
+    /// Whether Vitrail's first version would refuse the name: it allowed up to 24 lowercase letters, digits and `_`.
     pub fn is_wide(&self) -> bool {
         check_name("keyspace", &self.0, "_").is_err()
     }

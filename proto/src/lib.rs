@@ -37,8 +37,8 @@ pub mod topology;
 pub mod user;
 pub mod workflow;
 
-/// What travels between processes, generated from `proto/*.proto`. A message has a domain type above only if that has
-/// parsed or validated fields.
+/// The protobuf messages, generated from `proto/*.proto`. A message has a separate domain type in this crate only if
+/// its fields need parsing or validation.
 #[allow(
     clippy::too_many_lines,
     clippy::large_enum_variant,
@@ -50,7 +50,7 @@ pub mod wire {
     pub const FILE_DESCRIPTOR_SET: &[u8] =
         include_bytes!(concat!(env!("OUT_DIR"), "/vitrail.v1.bin"));
 
-    /// For the fields that `build.rs` names.
+    /// Serializes an empty string as `null`. `build.rs` attaches this to some fields of the generated messages.
     fn null_if_empty<S: serde::Serializer>(text: &str, serializer: S) -> Result<S::Ok, S::Error> {
         serde::Serialize::serialize(&(!text.is_empty()).then_some(text), serializer)
     }

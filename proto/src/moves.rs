@@ -1,4 +1,4 @@
-//! What the record of a workflow says about a move of shards to another replica set. `workflows.proto` describes the fields.
+//! The part of a workflow's record that describes a move of shards to another replica set. See `workflows.proto`.
 
 pub use crate::routing::Handover;
 pub use crate::wire::{CloneStage, MoveMethod as Method};
@@ -12,7 +12,7 @@ use crate::{
 
 pub const PARKED_PREFIX: &str = "_vitrail_parked_";
 
-/// The name that a table has in a move's inactive copy.
+/// The name under which a table is hidden in the copy that is not in use while tables are being moved.
 pub fn parked_name(table: &[u8]) -> String {
     format!("{PARKED_PREFIX}{:08x}", crc32fast::hash(table))
 }
@@ -31,7 +31,7 @@ pub struct Move {
 }
 
 impl Move {
-    /// The replica set that serves the shards, and the other one.
+    /// The replica set that currently serves the moved shards, followed by the one that does not.
     pub fn sides(&self, switched: bool) -> (&ReplicaSetName, &ReplicaSetName) {
         if switched {
             (&self.to, &self.from)

@@ -20,7 +20,7 @@ pub enum MysqldState {
     Unresponsive { since_ms: u64 },
     /// The guard saw mysqld exit, so it is certainly not running, and it will not restart by itself.
     Exited { how: String },
-    /// mysqld is kept stopped on purpose, after a fence, crash loop or refused start. `why` gives the cause and remedy.
+    /// mysqld is kept stopped: to block writes, or after a crash loop or refused start. `why` gives cause and remedy.
     Held { why: String },
 }
 
@@ -87,7 +87,7 @@ pub struct GtidPosition {
 pub enum WriteCause {
     /// The write hangs for an unknown reason, such as a stalled disk, locks inside mysqld or overload.
     Unknown,
-    /// The write is in the binary log and awaits semi-sync acknowledgements, so the ackers are at fault, not this host.
+    /// The write is in the binary log and awaits semi-sync acknowledgements: the replicas are at fault, not this host.
     Acknowledgements,
     /// mysqld waits for space on its disk.
     DiskSpace,
@@ -133,7 +133,7 @@ pub struct DiskProbe {
 /// Transactions that were cut from the binary log of a former primary, and saved on its host.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LostTransactions {
-    /// The epoch in which they were lost.
+    /// The epoch (the former primary's term) in which the transactions were lost.
     pub epoch: Epoch,
     pub gtids: GtidSet,
     pub transactions: u64,
@@ -150,7 +150,7 @@ pub struct LostTransactions {
 /// The lost transactions saved on one host.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Lost {
-    /// The most recent entries, oldest first.
+    /// The most recently saved sets of lost transactions, oldest first.
     pub kept: Vec<LostTransactions>,
     /// The number of older entries that are not listed.
     pub left_out: u32,
@@ -163,7 +163,7 @@ pub struct Report {
     pub tablet: Tablet,
     /// The kernel's boot id, which distinguishes a host reboot from an agent restart.
     pub boot_id: String,
-    /// The highest epoch that the agent has promised on disk.
+    /// The highest epoch that the agent has recorded on disk. It will not replicate from a primary of an older one.
     pub promised: Epoch,
     /// The generation of the desired state that the agent is acting on.
     pub generation: Generation,
@@ -175,25 +175,25 @@ pub struct Report {
     pub super_read_only: Option<bool>,
     pub semi_sync_source: Option<bool>,
     pub semi_sync_replica: Option<bool>,
-    /// The promised epoch under which the IO thread was verified as stopped, before `gtid` was read. `None` while any
-    /// channel runs.
+    /// The agent's recorded epoch at the time when it verified that the replication IO thread was stopped, before it
+    /// read `gtid`. `None` while any replication channel runs.
     pub revoked: Option<Epoch>,
     /// The epoch in which the tablet is fenced: it accepts no writes, has no waiting commit and will not reopen, so
     /// `gtid` is final.
     pub fenced: Option<Epoch>,
-    /// The generation of the `Demote` goal under which mysqld became read-only and `gtid` was read.
+    /// The version of the switchover order (`Demote`) under which mysqld became read-only and `gtid` was read.
     pub demoted: Option<Generation>,
-    /// The generation of the `Replica` goal under which the tablet has prepared to become primary.
+    /// The version of the desired state under which this replica has finished preparing to become primary.
     pub prepared: Option<Generation>,
-    /// The epoch in which the tablet takes writes as primary, once its first row in it (the term row) is acknowledged.
+    /// The epoch in which the tablet takes writes as primary. Set once a replica has acknowledged its first write.
     pub serving: Option<Epoch>,
-    /// The generation of the saved `Revoke` goal under which the IO thread was verified as stopped. The agent no longer
-    /// obeys older goals.
+    /// The version of the saved order to stop replicating (`Revoke`) under which the IO thread was verified as stopped.
+    /// The agent no longer obeys older orders.
     pub silent: Option<Generation>,
-    /// The generation of the `Primary` goal with `confirm` under which the tablet wrote a row that was acknowledged.
+    /// The version of the desired state that asked this primary for a test write, once that write was acknowledged.
     pub confirmed: Option<Generation>,
-    /// The generation of the `Primary` goal whose `locked_out` accounts are locked and have no connections. That goal
-    /// is saved on disk, so the lockout lasts until a later goal lifts it.
+    /// The version of the desired state whose `locked_out` accounts this primary has locked and disconnected. That
+    /// state is saved on disk, so the lockout lasts until a later one lifts it.
     pub locked_out: Option<Generation>,
     /// The tablet may have lost writes that it acknowledged: its host rebooted since it last caught up with a primary.
     pub amnesiac: bool,
@@ -210,9 +210,9 @@ pub struct Report {
     pub disk_probe: Option<DiskProbe>,
     /// The lost transactions that are saved on this host and have not been deleted yet.
     pub lost: Vec<LostTransactions>,
-    /// How many older entries `lost` omits.
+    /// How many older sets of lost transactions the list `lost` omits.
     pub lost_left_out: u32,
-    /// The guard was asked to stop, and is waiting for this primary's switchover.
+    /// mysqld's parent process was asked to stop, and is waiting for a switchover away from this primary.
     pub stop_asked: bool,
     /// The MySQL version as a number: 8.4.3 is 80403. `None` if mysqld does not respond or the agent does not send it.
     pub mysql_version: Option<u32>,
@@ -231,14 +231,14 @@ pub struct Report {
     pub differing_tables: Vec<String>,
     /// The host is short of CPU time, so a process that responds late there may still be healthy.
     pub starved: bool,
-    /// The queue with the longest wait. None if there is none, and from agents that do not look.
-    /// It must not contain the text of statements, which may hold users' data.
+    /// The longest wait for a metadata lock, or of the applier for a row lock. `None` if there is none or the agent
+    /// does not check. It must not contain the text of statements, which may hold users' data.
     pub lock_queue: Option<Box<LockQueue>>,
     /// The progress of following an external server. `None` unless the tablet follows one or has yet to stop doing so.
     pub followed: Option<Followed>,
-    /// None until the agent is given tasks.
+    /// The progress of the agent's backup, archive and restore tasks. `None` until it is given some.
     pub tasks: Option<Box<TaskReports>>,
-    /// None if the agent is too old to run workflows.
+    /// The progress of the workflows that the agent runs. `None` if the agent is too old to run workflows.
     pub workflows: Option<Box<crate::wire::WorkflowReports>>,
 }
 

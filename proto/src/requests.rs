@@ -11,7 +11,7 @@ pub struct WaitingCallers<C> {
     capacity: usize,
     has_left: fn(&C) -> bool,
     newest_id: u64,
-    /// The oldest first.
+    /// The waiting callers with their request ids, oldest first.
     callers: VecDeque<(u64, C)>,
 }
 

@@ -23,7 +23,7 @@ impl fmt::Display for RevokedId {
 impl FromStr for RevokedId {
     type Err = &'static str;
 
-    /// The error does not quote the text, which may be a link given by mistake.
+    /// Parses an id. The error does not quote the text, which may be a secret console link given by mistake.
     fn from_str(text: &str) -> Result<Self, Self::Err> {
         if text.len() == ID_DIGITS && text.bytes().all(|it| it.is_ascii_hexdigit()) {
             Ok(Self(text.to_ascii_lowercase()))

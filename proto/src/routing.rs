@@ -24,7 +24,7 @@ use crate::{
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct RoutingVersion {
     pub revision: Revision,
-    /// The number of health changes within this revision.
+    /// How many times the tablets' health has changed the routing since this revision of the topology.
     pub health: u64,
 }
 
@@ -47,9 +47,9 @@ pub struct KeyspaceRoute {
     /// The routing rules for this keyspace's table names, as a Vitess vschema that contains nothing else.
     pub routing_rules: Option<String>,
     pub workflows: Vec<WorkflowRoute>,
-    /// The most recent switches of this keyspace's moves, oldest first.
+    /// The most recent cut-overs that moved shards of this keyspace to another replica set, oldest first.
     pub handovers: Vec<Handover>,
-    /// The most recent switch of a schema change or sharding workflow.
+    /// The most recent cut-over of a schema change or sharding workflow.
     pub last_switch: Option<crate::wire::WorkflowSwitch>,
     /// Copied from the keyspace's record.
     pub online_ddl: bool,
@@ -58,12 +58,12 @@ pub struct KeyspaceRoute {
 }
 
 impl KeyspaceRoute {
-    /// Whether new statements must wait, because a workflow of the keyspace is switching.
+    /// Whether new statements must wait, because a workflow of the keyspace is cutting over to its new tables.
     pub fn is_held(&self) -> bool {
         self.workflows.iter().any(|it| it.holds)
     }
 
-    /// Whether a move of some or all shards is currently switching.
+    /// Whether some or all shards are being cut over to another replica set right now.
     pub fn is_handing_over(&self) -> bool {
         self.moving().is_some_and(|it| it.holds || it.holds_moving)
     }
@@ -75,7 +75,7 @@ impl KeyspaceRoute {
             .find(|it| !it.moving_schemas.is_empty())
     }
 
-    /// The handovers that `before` did not know of.
+    /// The cut-overs of shards to another replica set that the older snapshot `before` does not have.
     pub fn handovers_since(&self, before: &RoutingSnapshot) -> &[Handover] {
         let known = match before.keyspace(self.name.as_str()) {
             Some(before) => before.handovers.last().map_or(0, |it| it.number),
@@ -99,7 +99,7 @@ impl KeyspaceRoute {
 /// Whether writes may be sent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ServingState {
-    /// The primary is open.
+    /// The primary accepts writes.
     Serving,
     /// The primary is being replaced: hold new statements and transactions.
     Moving,
@@ -134,7 +134,7 @@ pub struct ReplicaSetRoute {
     pub knows_users: bool,
     /// The replica set's servers have the accounts of [`User::of_keyspace`].
     pub has_keyspace_accounts: bool,
-    /// The epoch in which the data was last rewound by a restore or an accepted loss; zero if it never was.
+    /// The last epoch in which a restore or an accepted data loss set the data back; zero if that never happened.
     pub lineage: u64,
     pub atomic_commits: crate::wire::AtomicCommits,
 }

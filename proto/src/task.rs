@@ -22,15 +22,15 @@ pub enum JobKind {
     Install,
 }
 
-/// An agent's backup, archive and restore work, which is separate from its goal.
+/// An agent's backup, archive and restore work, which is separate from its replication role.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Tasks {
-    /// The tasks' version, which only increases. It is separate from the generation, so tasks never disturb a failover.
+    /// The tasks' version, which only grows. The desired state has its own, so task changes never disturb a failover.
     pub revision: u64,
     pub store: Store,
     pub lineage: u64,
     pub origin: Option<Origin>,
-    /// Absent while the replica set has no open primary.
+    /// The current epoch and its primary. `None` while no primary of the replica set accepts writes.
     pub reign: Option<OpenEpoch>,
     pub archives: bool,
     /// The archived transactions, if the replica set has an archive. The agent then purges binary logs of these only.
@@ -38,7 +38,7 @@ pub struct Tasks {
     pub jobs: Vec<Job>,
 }
 
-/// An epoch whose primary is open.
+/// An epoch (the term of one primary) in which the primary has started to accept writes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct OpenEpoch {
     pub epoch: Epoch,
@@ -113,8 +113,8 @@ pub struct TaskReports {
 }
 
 impl OpenEpoch {
-    /// The previous epoch, and the transactions kept from it. `None` if the set restarted without data, which must not
-    /// invalidate its archive.
+    /// The previous epoch, and its transactions that survived the change of primary. `None` if the replica set
+    /// restarted without data, which must not invalidate its binary log archive.
     pub fn ended(&self) -> Option<(u64, GtidSet)> {
         let before = self.epoch.0.saturating_sub(1);
         (!self.start_gtid.is_empty()).then(|| (before, self.start_gtid.clone()))

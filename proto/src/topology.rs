@@ -12,7 +12,7 @@ use crate::{
 
 /// The maximum number of tablets in a replica set. Each has an account on all others and a connection to the primary.
 pub const TABLETS_OF_A_SET_MAX: usize = 64;
-/// How many finished epochs a replica set remembers for the return of an old primary.
+/// How many past epochs a replica set remembers, to check the transactions of an old primary that rejoins.
 pub const HISTORY_EPOCHS_MAX: usize = 64;
 
 /// A group of hosts that may fail together.
@@ -61,7 +61,7 @@ impl Shard {
 pub enum TabletKind {
     /// May be promoted.
     Replica,
-    /// Never promoted and never an acker: analytics, backups.
+    /// Never promoted, and never sends semi-sync acknowledgements. For analytics and backups.
     Rdonly,
 }
 
@@ -111,13 +111,13 @@ pub const REPLICATION_USERS: &str = "vtr_";
 /// The durability policy: what must happen before a write is confirmed to the client.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Durability {
-    /// A client gets its OK only when `acks` (at least 1) ackers have the write in a relay log file. With `cross_cell`,
-    /// they must be outside the primary's cell.
+    /// A client gets its OK only when `acks` (at least 1) semi-sync replicas have the write in a relay log file. With
+    /// `cross_cell`, they must be outside the primary's cell.
     SemiSync { acks: u32, cross_cell: bool },
 }
 
 impl Durability {
-    /// The number of acknowledgements (k) that each write needs.
+    /// The number of semi-sync acknowledgements that each write needs.
     pub fn acks(self) -> u32 {
         let Durability::SemiSync { acks, .. } = self;
         acks
@@ -135,12 +135,12 @@ impl Durability {
 pub enum Phase {
     /// There is no primary yet; the first tablets are registering.
     Forming,
-    /// The primary of this epoch is open, or may be restarted in place.
+    /// The replica set has a primary, which accepts writes or may be restarted without a failover.
     Stable,
     /// A planned switchover is in progress in the old epoch, and can still be rolled back. Writes are slowed until the
     /// candidate has nearly caught up, and are then held.
     Switching { candidate: TabletAlias, holds: bool },
-    /// The previous epoch is being revoked, and this epoch has no primary yet.
+    /// A failover is detaching the replicas from the previous primary. No new primary has been chosen yet.
     Revoking {
         previous: TabletAlias,
         reason: Reason,
@@ -149,17 +149,17 @@ pub enum Phase {
     Establishing,
 }
 
-/// Why an epoch is revoked.
+/// Why a failover ends the current primary's epoch.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Reason {
-    /// The record was restored from a topology backup, and its epoch is not yet above all that tablets have promised.
+    /// The record was restored from a topology backup, so tablets may already know a higher epoch than it has.
     Restored,
     /// Any other reason, as text for operators.
     Told(String),
 }
 
 impl Reason {
-    /// How [`Self::Restored`] is stored in every format so far. Do not change it.
+    /// The text by which [`Self::Restored`] is identified in every storage format so far. Do not change it.
     const RESTORED: &str = "the coordinators began again from a copy of the topology";
 }
 
@@ -186,12 +186,12 @@ impl fmt::Display for Reason {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Hold {
     pub set: ReplicaSetName,
-    /// When the hold ends, by the leader's clock.
+    /// When the pause of failovers ends, by the leading coordinator's clock.
     pub until_unix_ms: u64,
     pub reason: String,
 }
 
-/// How an epoch ended. A tablet that rejoins compares its transactions with this.
+/// Which transactions survived the end of a primary's term (epoch). A rejoining tablet compares its own with them.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FinishedEpoch {
     pub epoch: Epoch,
@@ -200,11 +200,11 @@ pub struct FinishedEpoch {
     pub kept: GtidSet,
 }
 
-/// A lost acker that is being removed from the ackers. Until it is removed, it counts like any other.
+/// An unavailable semi-sync replica that is being removed. Until then, its acknowledgements still count.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Leaving {
     pub acker: TabletAlias,
-    /// The acker has proven that it stopped acknowledging, so other ackers have every write acknowledged from now on.
+    /// The replica has proven that it stopped acknowledging, so the others have every write acknowledged from now on.
     pub silent: bool,
 }
 
@@ -217,23 +217,23 @@ pub struct ReplicaSet {
     /// The primary. It is `None` before the first `Establishing` phase, and during `Revoking`.
     pub primary: Option<TabletAlias>,
     pub durability: Durability,
-    /// The tablets that may acknowledge writes (E). This never claims a stronger guarantee than mysqld enforces.
+    /// The tablets that may send semi-sync acknowledgements. It never claims a stronger guarantee than mysqld enforces.
     pub ackers: BTreeSet<TabletAlias>,
     /// The GTID set at which the epoch begins.
     pub start_gtid: GtidSet,
-    /// The incarnation of the primary's mysqld whose exit is handled by a restart in place.
+    /// The number of the primary's mysqld run after whose exit mysqld is restarted instead of failed over.
     pub restart_after: Option<Incarnation>,
-    /// The acker that is being removed. Only set while the replica set is stable.
+    /// The semi-sync replica that is being removed. Only set while no change of primary is in progress.
     pub leaving: Option<Leaving>,
-    /// A pending increase of the acknowledgements. It is `ordered` only while the replica set is stable.
+    /// A pending increase of the required semi-sync acknowledgements. The primary gets it only in the stable phase.
     pub raising: Option<Raising>,
-    /// Tablets whose accounts the primary must lock and disconnect, until they have stopped replicating under a goal
-    /// saved on their own disk. Any of them that is not an acker has provably acknowledged nothing since.
+    /// Tablets whose accounts the primary must lock and disconnect, until they have saved and obeyed an order to stop
+    /// replicating. Those not in `ackers` have provably acknowledged no write since they were locked out.
     pub locked_out: BTreeSet<TabletAlias>,
-    /// How many ackers of this epoch, or of the revoked one, were deleted with their loss accepted. A failover does not
-    /// wait for them, but needs answers from as many of the others as before.
+    /// How many semi-sync replicas of this epoch, or the one being ended, were deleted with their loss accepted. A
+    /// failover does not wait for them, but needs answers from as many of the others as before.
     pub given_up: u32,
-    /// The uuid of the server that writes in this epoch, or wrote in the one that is revoked.
+    /// The uuid of the primary's MySQL server or, during a failover, of the previous primary's.
     pub writer: Option<String>,
     /// The finished epochs, oldest first, at most [`HISTORY_EPOCHS_MAX`].
     pub history: Vec<FinishedEpoch>,
@@ -260,8 +260,8 @@ impl ReplicaSet {
         }
     }
 
-    /// This record with its acker removal and its increase of acknowledgements suspended. Both run only while the set
-    /// is stable.
+    /// Returns this record with the removal of a semi-sync replica and any increase of the required acknowledgements
+    /// suspended. Both run only while no change of primary is in progress.
     pub fn without_steps(&self) -> Self {
         let raising = self.raising.map(|raising| Raising {
             ordered: false,
@@ -341,7 +341,7 @@ pub struct Drain {
 pub struct AuditEvent {
     /// The wall-clock time of the leader that proposed the event. It is for display only.
     pub time_unix_ms: u64,
-    /// The word of a [`crate::audit::EventKind`], as in `failover.revoke`.
+    /// The stored name of a [`crate::audit::EventKind`], such as `failover.revoke`.
     pub kind: String,
     /// The record that the event is about, such as `replica-set/rs-1`.
     pub subject: String,

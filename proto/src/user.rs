@@ -47,11 +47,11 @@ pub struct Rights {
     pub read: bool,
     pub write: bool,
     pub ddl: bool,
-    /// Allows reading the binary log. It always comes with `read`, because first-version routers refuse a grant with no
-    /// right that they know.
+    /// Allows reading the binary log. It is always granted with `read`, because routers of the first release do not
+    /// know `stream`, and refuse a grant that has no right that they know.
     pub stream: bool,
-    /// Includes all other rights in the same place. If granted for all keyspaces, it also allows seeing and killing
-    /// other users' sessions.
+    /// Includes all other rights on the same keyspace or table. If granted for all keyspaces, it also allows seeing and
+    /// killing other users' sessions.
     pub admin: bool,
 }
 
@@ -178,12 +178,12 @@ pub enum GrantScope {
     /// All keyspaces, including those created later.
     Everywhere,
     Keyspace(KeyspaceName),
-    /// A table or view, in every shard. These sort last.
+    /// A table or view, in every shard. Table grants sort after the other scopes.
     Table(KeyspaceName, String),
 }
 
 impl GrantScope {
-    /// `None` for [`Self::Everywhere`].
+    /// The keyspace that the grant is for. `None` for a grant on all keyspaces.
     #[must_use]
     pub fn keyspace(&self) -> Option<&KeyspaceName> {
         match self {
@@ -248,7 +248,7 @@ impl FromStr for GrantScope {
 pub struct User {
     pub name: UserName,
     pub password: PasswordHashes,
-    /// The user's rights by place. Places without any right have no entry.
+    /// The user's rights by scope: all keyspaces, one keyspace or one table. Scopes without rights have no entry.
     pub grants: BTreeMap<GrantScope, Rights>,
     /// The maximum number of concurrent connections to one router.
     pub connections_max: Option<u32>,
@@ -259,9 +259,9 @@ pub struct User {
 }
 
 impl User {
-    /// The account with which routers read a keyspace's tables and update its AUTO_INCREMENT counters. It has no
-    /// privileges in other keyspaces, as users could replace those tables by views, which would run with its
-    /// privileges.
+    /// The MySQL account with which routers read a keyspace's tables and update its AUTO_INCREMENT counters. It has no
+    /// privileges in other keyspaces: a user could replace one of the keyspace's tables by a view, and so read other
+    /// keyspaces with this account's privileges.
     #[must_use]
     pub fn of_keyspace(keyspace: &KeyspaceName) -> Self {
         let digest = Sha256::digest(keyspace.as_str());

@@ -23,7 +23,7 @@ pub const SCHEMA_PREFIX: &str = "vitrail$";
 pub const DDL_MARK: &str = "/* vitrail workflow ";
 /// Marks the error for a unique key with duplicate values, so that clients get MySQL's error 1062.
 pub const DUPLICATE_MARK: &str = "(error 1062)";
-/// The start of the error of a workflow that keeps its old tables, because they may have rows that the new ones lack.
+/// The error prefix for a failed check after a cut-over. The old tables are kept, as they may have rows the new lack.
 pub const UNVERIFIED: &str = "its switch has happened, but failed verification";
 
 /// The parts of a vschema, as pairs of table name and JSON.
@@ -51,7 +51,7 @@ impl fmt::Display for Kind {
     }
 }
 
-/// A keyspace's shards and vschema before and after a switch. `workflows.proto` describes the fields.
+/// A keyspace's shards and vschema before and after it is sharded. `workflows.proto` describes the fields.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Sharding {
     pub shards: u16,
@@ -72,7 +72,7 @@ impl Sharding {
 /// Some shards are split or merged. The other shards and the vschema stay as they are.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Split {
-    /// The number of new shards. In a request without `after`: into how many each old one is divided, or 1 to merge them.
+    /// The number of new shards. In a request that lists no new ranges: the parts per old shard, or 1 to merge them.
     pub parts: u16,
     pub before: Vec<KeyRange>,
     pub after: Vec<KeyRange>,
@@ -119,7 +119,7 @@ impl Workflow {
             created_ms: now_ms,
             changed_ms: now_ms,
             switches: Vec::new(),
-            // The first comparison runs automatically after the copy.
+            // Request one comparison of source and target rows, which runs automatically after the copy.
             diff: 1,
             pace: Pace::Normal,
             label: String::new(),
@@ -150,7 +150,7 @@ impl Workflow {
         }
     }
 
-    /// The replica set on which it replaces shards. Early records do not name it.
+    /// The replica set on which a sharding or split workflow replaces shards. Records of early versions lack it.
     pub fn home(&self) -> Option<&ReplicaSetName> {
         match &self.kind {
             Kind::ShardKeyspace(it) => it.replica_set.as_ref(),
@@ -175,8 +175,8 @@ impl Workflow {
         self.phase == Phase::Finished
     }
 
-    /// The shards and vschema of a keyspace that is being sharded, after or before its switch. For a split, only the shards that it
-    /// replaces or creates.
+    /// The shards and vschema of a keyspace that is being sharded: after the cut-over if `switched`, else before it.
+    /// For a split, only the shards that it replaces or creates.
     pub fn layout(&self, switched: bool) -> Option<(Vec<KeyRange>, &VschemaParts)> {
         match &self.kind {
             Kind::ShardKeyspace(it) if switched => Some((it.ranges(), &it.vschema)),
@@ -292,7 +292,7 @@ impl TryFrom<RequestedKind> for Kind {
             RequestedKind::AlterTable(it) => WireKind::AlterTable(it),
             RequestedKind::ShardKeyspace(it) => WireKind::ShardKeyspace(it),
             RequestedKind::MoveShards(mut it) => {
-                // These are placeholders: `draft` looks up the replica set that has the shards.
+                // A request lacks these replica set names. Use placeholders, which the coordinator replaces later.
                 if !it.to_keyspace.is_empty() {
                     "unknown".clone_into(&mut it.to);
                 }
@@ -390,13 +390,13 @@ impl TryFrom<wire::Workflow> for Workflow {
 pub enum Mark {
     /// The DDL affects only tables that applications do not use.
     Internal,
-    /// The switch of a keyspace's layout, or of a schema change that no single statement describes.
+    /// The cut-over to a keyspace's new shards, or to a changed table that no single statement describes.
     Switch,
-    /// The switch to shards that were split or merged, and have the same tables.
+    /// The cut-over to shards that were split or merged, and have the same tables as the old shards.
     Split,
-    /// The DDL makes the old copy that a move left of this schema writable, to drop it or to move the shard back.
+    /// The DDL unlocks the read-only copy of this schema that a shard move left, to drop it or move the shard back.
     OldCopy { schema: String },
-    /// A switch that has the effect of this statement in this schema.
+    /// The cut-over of an online schema change, which has the effect of running `statement` in `schema`.
     Alter { schema: String, statement: String },
 }
 

@@ -22,9 +22,9 @@ pub mod timeline;
 pub mod trial;
 pub mod verdict;
 
-/// Hosts with a coordinator and a tablet.
+/// The number of hosts that run both a coordinator and a tablet.
 pub const HOSTS: usize = 3;
-/// The application's host, which runs only a router.
+/// The number of the application's host, which runs only a router.
 pub const FRONT: usize = HOSTS;
 /// The upper limit of host numbers. Hosts after [`FRONT`] run only in a test cluster with a second replica set.
 pub const HOSTS_MAX: usize = FRONT + 1 + HOSTS;

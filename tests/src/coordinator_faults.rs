@@ -16,5 +16,5 @@ pub mod testbed;
 pub mod verdict;
 pub mod watchers;
 
-/// Coordinators in the group.
+/// The number of coordinators in the group.
 pub const MEMBERS: usize = 3;

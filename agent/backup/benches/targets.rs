@@ -198,7 +198,7 @@ async fn second_copy(bed: &Testbed, first: f64, figures: &mut Figures) {
     figures.add("T3 second backup, s / first", "0.6", seconds, first);
 }
 
-/// The writes come from a stored procedure, so that this process does nothing but archive.
+/// Measures archiving and roll-forward. A stored procedure writes, so that this process only archives.
 async fn archive_and_roll(bed: &Testbed, figures: &mut Figures) {
     let logs = bed.live.sql("FLUSH BINARY LOGS; SHOW BINARY LOGS").await;
     let log = logs.rsplit(' ').nth(2).unwrap();

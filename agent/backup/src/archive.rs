@@ -27,7 +27,7 @@ pub struct Archive {
     pub cluster_id: String,
     pub prefix: StorePrefix,
     pub epoch: u64,
-    /// Earlier epochs, each with the GTIDs that were kept when it ended. The last one is enough.
+    /// Earlier epochs, each with the GTIDs that survived its end. Listing only the latest of them is enough.
     pub ended: Vec<(u64, GtidSet)>,
     /// The established primary of `epoch`. The account needs `REPLICATION SLAVE`.
     pub source: Server,

@@ -225,7 +225,7 @@ async fn copy_all(
         )
         .await?;
     }
-    // The tables stay, because this may be the only way to get their rows back.
+    // Keep the restored tables even on a mismatch: they may be the only way to get the rows back.
     if recomputed.is_empty() {
         Ok(rows)
     } else {

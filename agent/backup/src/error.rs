@@ -76,7 +76,7 @@ pub enum BackupError {
 }
 
 impl BackupError {
-    /// A stable name for events and scripts.
+    /// A stable name for this error, for use in audit events and scripts.
     pub fn code(&self) -> &'static str {
         match self {
             Self::Store(error) => error.code(),

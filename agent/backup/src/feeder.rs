@@ -31,7 +31,7 @@ const FAILURES: &str = "SELECT last_error_message FROM performance_schema.replic
     UNION ALL SELECT last_error_message FROM performance_schema.replication_applier_status_by_coordinator WHERE last_error_number \
     UNION ALL SELECT last_error_message FROM performance_schema.replication_connection_status WHERE last_error_number";
 
-/// The new definers in a segment. The segment is held back until the `oneshot::Sender` is dropped.
+/// The DEFINER accounts first seen in an archive segment. The segment is sent once the `Sender` is dropped.
 type Announcement = (Vec<Name>, oneshot::Sender<()>);
 
 /// Replays the archive on the server up to the plan's target, and then removes the replication channel.
@@ -94,7 +94,7 @@ async fn wait_until_applied(
             if !definers.equip(server).await? {
                 return Err(BackupError::Apply(failure));
             }
-            // The other workers may still be finishing their transactions.
+            // The replica's other applier threads may still be finishing their transactions.
             server
                 .query("STOP REPLICA SQL_THREAD", SCAN_TIME_MAX)
                 .await?;

@@ -64,8 +64,8 @@ pub async fn prove(store: &Store, order: &Prove, progress: &Progress) -> Result<
     .await
 }
 
-/// Picks the best restore point that the archive reaches. A gap does not fail the test; coverage and `store check`
-/// report it.
+/// Picks the best restore point that the archive reaches. A gap in the archive does not fail the test restore; the
+/// coverage report and `store check` show it.
 async fn choose(store: &Store, order: &Prove, progress: &Progress) -> Result<(Plan, Digests)> {
     let alone = store
         .plan(&order.prefix, &Moment::Backup, Some(&order.backup))
@@ -113,7 +113,7 @@ async fn choose(store: &Store, order: &Prove, progress: &Progress) -> Result<(Pl
     ))
 }
 
-/// Waits for `wanted` to be archived, which is slow on an idle primary. Reads only the archive's end, unlike a plan.
+/// Waits for `wanted` to be archived, which is slow on an idle primary. Polls only the archive's end position.
 async fn wait_for_archive(store: &Store, prefix: &StorePrefix, wanted: &GtidSet) -> Result<()> {
     let begun = Instant::now();
     while begun.elapsed() < WAIT_MAX + PROBE_WAIT_MAX {
@@ -126,7 +126,7 @@ async fn wait_for_archive(store: &Store, prefix: &StorePrefix, wanted: &GtidSet)
     Ok(())
 }
 
-/// The polling interval. It grows, because archiving takes up to a second when busy, but up to a minute when idle.
+/// The pause between polls of the archive. It grows: archiving takes up to 1 s when busy, but a minute when idle.
 fn archive_pause(waited: Duration) -> Duration {
     (waited / 2).clamp(Duration::from_millis(500), Duration::from_secs(8))
 }

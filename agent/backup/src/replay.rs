@@ -65,13 +65,13 @@ impl Player {
         }
     }
 
-    /// Starts the next leg of the plan, and returns a stream of its segments.
+    /// Starts the next leg (a run of archive segments) of the restore plan, and returns a stream of its segments.
     pub fn begin<'a>(
         &mut self,
         store: &'a Store,
         leg: &Leg,
     ) -> impl Stream<Item = std::result::Result<Segment, StoreError>> + Unpin + use<'a> {
-        // This leg may come from another server, whose logical clock is unrelated to that of the previous leg.
+        // The next segments may come from another server, whose logical clock is unrelated to the previous one.
         self.sequence = u64::MAX;
         let fetch = move |name: String| patiently(move || store.segment(name.clone()));
         stream::iter(leg.segments())

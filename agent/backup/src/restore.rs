@@ -29,7 +29,7 @@ use crate::{
 pub struct Restore {
     pub plan: Plan,
     pub mysqld: Mysqld,
-    /// Must be absent or empty. The restore works in `<data_dir>.restoring`, so this ends up complete or untouched.
+    /// Must be absent or empty. Work is done in `<data_dir>.restoring`, so a failure leaves `data_dir` untouched.
     pub data_dir: PathBuf,
     /// Statements to run at the end, with all privileges and without a GTID. They may contain passwords.
     pub statements: Vec<String>,
@@ -58,7 +58,7 @@ pub struct Restored {
     pub start_ms: u64,
     pub roll_ms: u64,
     pub check_ms: u64,
-    /// Rows were compared with those of a live server.
+    /// Whether the restored rows were compared with those of a live server.
     pub compared: bool,
 }
 
@@ -107,7 +107,7 @@ pub(crate) async fn revive(
     Ok((scratch, restored))
 }
 
-/// Makes a data directory that was shut down cleanly, and has no server uuid, no channel and no binary log.
+/// Restores a data directory: cleanly shut down, without a server uuid, replication channel or binary log.
 pub async fn restore(store: &Store, order: &Restore, progress: &Progress) -> Result<Restored> {
     let wanted = order.data_dir.clone();
     let data_dir = blocking(move || vacant(&wanted)).await?;
@@ -145,7 +145,7 @@ pub async fn restore(store: &Store, order: &Restore, progress: &Progress) -> Res
             let data = blocking(move || settle(&data).map(|()| data))
                 .await
                 .map_err(at(&folder))?;
-            // A rename fails if somebody has put files there meanwhile.
+            // The rename fails if files have been put into `data_dir` in the meantime.
             blocking(move || {
                 fs::rename(data, &data_dir)
                     .and_then(|()| File::open(data_dir.join(".."))?.sync_all())

@@ -35,7 +35,7 @@ pub(crate) const INHERITED_SETTINGS: [&str; 5] = [
 pub(crate) const DATA: &str = "data";
 const USER: &str = "vt_restore";
 const VERSION_TIME_MAX: Duration = Duration::from_secs(30);
-/// Long, because recovery applies the redo log of a whole CLONE stage, and a shutdown flushes the buffer pool.
+/// A long timeout: recovery applies the redo log of a whole CLONE stage, and shutdown flushes the buffer pool.
 const START_OR_STOP_TIME_MAX: Duration = Duration::from_secs(2 * 3600);
 /// How long to wait for mysqld to exit: a killed process closes its connections slightly before it exits.
 const EXIT_TIME_MAX: Duration = Duration::from_secs(5);
@@ -55,7 +55,7 @@ const OPTIONS: &[&str] = &[
     "--replicate-same-server-id",
     "--gtid-mode=ON",
     "--enforce-gtid-consistency=ON",
-    // The tablets use this setting too, so their binary logs do not contain cascaded changes.
+    // Tablets use native InnoDB foreign keys too, so their binary logs do not contain cascaded changes.
     "--loose-innodb-native-foreign-keys=ON",
     "--event-scheduler=OFF",
     "--persisted-globals-load=OFF",
@@ -68,7 +68,7 @@ const OPTIONS: &[&str] = &[
     "--net-write-timeout=3600",
     "--max-relay-log-size=64M",
     "--sync-relay-log=0",
-    // The feeder sends no heartbeats: it is in our own process, and its failures are seen there.
+    // A long timeout, as the simulated source sends no heartbeats. It runs in this process, which sees its failures.
     "--replica-net-timeout=604800",
     "--replica-parallel-workers=8",
     "--loose-replica-parallel-type=LOGICAL_CLOCK",
@@ -274,7 +274,7 @@ impl Scratch {
     }
 }
 
-/// Damaged data make mysqld abort. SIGKILL comes from outside, and must not mark the backup as damaged.
+/// Whether mysqld got SIGKILL. That comes from outside, so unlike an abort it does not mean a damaged backup.
 fn was_killed(status: ExitStatus) -> bool {
     status.signal() == Some(SIGKILL)
 }

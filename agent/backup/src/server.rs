@@ -73,7 +73,7 @@ pub(crate) trait Queries {
         parse_set(&self.global("gtid_executed").await?)
     }
 
-    /// Everything that InnoDB may have committed by now: a transaction enters `gtid_executed` a moment after its commit.
+    /// The GTIDs that InnoDB may have committed by now: one enters `gtid_executed` only a moment after its commit.
     async fn executed_at_most(&mut self) -> Result<GtidSet> {
         let owned = parse_set(&without_owners(&self.global("gtid_owned").await?))?;
         Ok(self.executed().await?.union(&owned))
@@ -86,7 +86,7 @@ impl Queries for Connection {
     }
 }
 
-/// Everything that a reader may have seen by now, including commits that are not in `gtid_executed` yet.
+/// The GTIDs that a reader may have seen by now, including commits that are not in `gtid_executed` yet.
 pub async fn executed_at_most(connection: &mut Connection) -> Result<GtidSet> {
     connection.executed_at_most().await
 }

@@ -57,7 +57,7 @@ impl fmt::Display for Digest {
 }
 
 impl Column {
-    /// An expression whose text differs for different values. To catch the copier's bugs, it shares no code with it.
+    /// An SQL expression for the column's exact value. It shares no code with the row copy, so as to catch its bugs.
     fn exact(&self) -> String {
         let name = quoted_name(&self.name);
         match self.kind.as_str() {

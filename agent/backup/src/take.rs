@@ -32,7 +32,7 @@ use crate::{
     server::{Queries as _, SYSTEM_SCHEMAS, Server, release},
 };
 
-/// The length of the queue to the packer. A piece is at most 4 MiB, and a pack 16 MiB.
+/// How many received pieces may queue for packing. A piece is at most 4 MiB, and a pack in the store 16 MiB.
 const PIECES_WAITING_MAX: usize = 4;
 const UPLOADS_AT_ONCE: usize = 4;
 /// The newest MySQL series whose CLONE protocol was tested. Later ones are backed up with `CLONE LOCAL`.

@@ -162,7 +162,7 @@ impl Target {
                 .iter()
                 .fold(SPARE_BYTES, |sum, file| sum.saturating_add(file.size)),
         )?;
-        // The data dictionary needs this folder at startup, although the backup has no file in it.
+        // The data dictionary needs the `mysql` folder at startup, although the backup has no file in it.
         fs::create_dir(root.join("mysql")).map_err(at(root))?;
         for file in &self.map.files {
             let path = root.join(&file.name);

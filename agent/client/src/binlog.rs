@@ -14,7 +14,7 @@ use vt_wire::{
 
 use crate::connection::{Connection, ConnectionError, QUERY_TIME_MAX, within};
 
-/// A connection that has become a stream of events.
+/// A connection on which the server streams binary log events.
 pub struct BinlogStream(Connection);
 
 impl BinlogStream {
@@ -46,7 +46,7 @@ impl BinlogStream {
         Ok(Self(server))
     }
 
-    /// The next event or heartbeat, whole and without a copy. None: the server has ended the stream without an error.
+    /// Returns the next binary log event or heartbeat, or `None` if the server has ended the stream without an error.
     ///
     /// Nothing is lost if the wait times out or is dropped, so it can be repeated.
     pub async fn next_event(

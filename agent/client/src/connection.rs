@@ -50,7 +50,6 @@ impl fmt::Display for Address {
     }
 }
 
-/// The user name and password to log in with.
 #[derive(Clone)]
 pub struct Account {
     pub user: String,
@@ -117,7 +116,7 @@ pub struct Connection {
     pub affected_rows: u64,
 }
 
-/// The payload of several packets. It is joined in place, because a copy would double the memory for a huge row.
+/// Joins the payloads of several packets in place, because a copy would double the memory for a huge row.
 fn joined(mut wire: BytesMut) -> Bytes {
     let (mut from, mut length) = (0, 0);
     while let Some(header) = Header::peek(&wire[from..]) {
@@ -198,7 +197,7 @@ impl Connection {
         }
     }
 
-    /// Runs a statement of ours and returns its rows, within `limit`.
+    /// Runs a statement and returns its rows. Fails if it takes longer than `limit`.
     pub async fn query(&mut self, sql: &str, limit: Duration) -> Result<Vec<Row>, ConnectionError> {
         within(limit, self.rows(sql)).await
     }

@@ -9,7 +9,7 @@ use std::{
 #[derive(Clone)]
 pub struct Secret(Arc<Version>);
 
-/// One value of a password. Old ones are kept, so readers need no lock or copy. Only an operator's change adds one.
+/// One value of a password. Old values stay in memory, so that readers need no lock. Only operators add values.
 struct Version {
     text: String,
     next: OnceLock<Box<Version>>,

@@ -1,4 +1,4 @@
-//! Which servers a connection trusts.
+//! TLS settings for client connections, which decide what server certificates are trusted.
 
 use std::{
     io,

@@ -115,7 +115,7 @@ pub fn recall(
             ours: format!("{} of {}", tablet.alias, tablet.replica_set),
         });
     }
-    // A newer promise makes the saved state obsolete; a saved epoch above the promise means that the promise was lost.
+    // If the promised epoch is newer, the saved state is obsolete. If it is older, the promise was lost from disk.
     if kept.epoch != persisted.promised {
         return Err(OutOfDate::Epoch {
             kept: kept.epoch,

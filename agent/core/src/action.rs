@@ -62,11 +62,11 @@ pub enum Action {
         epoch: Epoch,
     },
     RemoveFenceMarker,
-    /// Make the guard kill mysqld when asked to stop it, instead of shutting it down cleanly.
+    /// Write a marker file that makes the guard kill mysqld when asked to stop it, instead of a clean shutdown.
     WriteRoleMarker,
     RemoveRoleMarker,
-    /// With mysqld down, cut this server's writes of `epoch` beyond `kept` from the binary log, save them, and set a
-    /// new uuid.
+    /// With mysqld down, remove this server's writes of `epoch` that are not in `kept` from the binary log, save them,
+    /// and give the server a new uuid.
     CutTail {
         kept: GtidSet,
         epoch: Epoch,
@@ -117,7 +117,7 @@ pub enum Action {
     SettleAccounts {
         open: Vec<String>,
     },
-    /// Create and update the routers' users' MySQL accounts, unlogged, as far as time allows. `Users::due` requests it.
+    /// Create and update application users' MySQL accounts, unlogged, for as long as the timeout allows.
     SettleUsers,
     /// Lock these accounts. After success they cannot connect, and have no connections left.
     LockOut {
@@ -198,9 +198,9 @@ impl Action {
             Action::SettleAccounts { .. } | Action::SettleUsers => 3_000,
             Action::KillMysqld => 10_000,
             Action::InitialiseDataDirectory => 900_000,
-            // It may have to read all binary log files, and to copy the newest.
+            // Truncating the binary log may have to read all its files, and to copy the newest.
             Action::CutTail { .. } => 24 * 3_600_000,
-            // A stalled clone is aborted separately, so this only has to exceed any clone that makes progress.
+            // A stalled clone is aborted separately, so this timeout only has to outlast any clone that progresses.
             Action::Clone { .. } | Action::CloneOldServer(_) => 60 * 24 * 3_600_000,
             // The applier may have to finish a large transaction first.
             Action::FollowOldServer(_) => 3_600_000,

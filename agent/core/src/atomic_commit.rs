@@ -11,10 +11,10 @@ use vt_proto::{
 /// A branch that stays prepared for this long is overdue. Normally it is prepared for a few milliseconds.
 pub const OVERDUE_MS: u64 = 400;
 
-/// The pause between two passes that delete decisions and receipts. A receipt stays at least so long.
+/// The pause between passes that delete old decision and receipt rows. A receipt is kept at least this long.
 pub const CLEANING_MS: u64 = 10_000;
 
-/// One part of a transaction. The first in a list is the session's own connection, which decides.
+/// One connection of a transaction. The first in a list is the session's own, whose COMMIT decides the outcome.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Participant {
     pub replica_set: ReplicaSetName,
@@ -25,7 +25,7 @@ pub struct Participant {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Action {
-    /// Takes the shared lock that a consistent snapshot waits for.
+    /// Takes the gate: a shared lock that makes a consistent snapshot across replica sets wait for this commit.
     LockGate,
     /// Inserts the decision row, which stays locked and invisible until `Decide`.
     WriteDecision,
@@ -67,8 +67,8 @@ pub fn protocol(participants: &[Participant], must_be_atomic: bool) -> Protocol 
         Some(_) => return Protocol::InTurn,
         None => {}
     }
-    // Skip the last writer's gate: a snapshot over two writers always locks an earlier one. Gates are locked in name
-    // order.
+    // Take the gate lock, which snapshots wait for, on every written replica set but the last, in name order. A
+    // snapshot that spans two of them always locks an earlier one.
     writers.sort_by_key(|it| &participants[*it].replica_set);
     writers.dedup_by_key(|it| &participants[*it].replica_set);
     writers.pop();
@@ -126,7 +126,7 @@ pub struct Watch {
 }
 
 impl Watch {
-    /// Returns prepared branches that their router seems to have abandoned. Acting too early only makes the agent wait.
+    /// Returns prepared XA branches that their router seems to have abandoned. A false alarm only costs a wait.
     pub fn overdue(&mut self, prepared: Vec<Xid>, now_ms: u64) -> Vec<Xid> {
         let before = std::mem::take(&mut self.since_ms);
         for xid in prepared {
@@ -141,8 +141,8 @@ impl Watch {
     }
 }
 
-/// The decision rows that no branch needs any more. `prepared` has the replica sets that were asked after the rows were
-/// read, and whose primary then proved with an acknowledged write that it was still the primary.
+/// Returns the decision rows that no XA branch needs any more. `prepared` lists the prepared commits of each replica
+/// set that answered after `rows` were read, and then confirmed its primary with an acknowledged write.
 pub fn obsolete(
     rows: &[(CommitId, Vec<ReplicaSetName>)],
     prepared: &BTreeMap<ReplicaSetName, BTreeSet<CommitId>>,
@@ -154,7 +154,7 @@ pub fn obsolete(
     done.map(|it| it.0).collect()
 }
 
-/// Keeps each receipt for one more pass of the deletion, because its router may still ask for it.
+/// Delays deleting each receipt row (proof of a branch's commit) by one pass, as its router may still ask for it.
 #[derive(Debug, Default)]
 pub struct Receipts {
     earlier: BTreeSet<CommitId>,

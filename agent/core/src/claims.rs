@@ -9,7 +9,7 @@ use vt_proto::{
 
 use crate::{memory::Memory, observed::Observed, persisted::Persisted};
 
-/// The replication accounts that a goal locks out.
+/// The replication accounts that must be locked under `goal`.
 pub(crate) fn locked_out(goal: &Goal) -> &[String] {
     match goal {
         Goal::Primary { locked_out, .. } => locked_out,
@@ -118,7 +118,7 @@ pub(crate) fn is_closed(observed: &Observed) -> bool {
         .is_some_and(|server| server.super_read_only && server.wait_sessions == 0)
 }
 
-/// The promised epoch, if the primary is open in it with semi-sync on, and its first row was acked in this mysqld run.
+/// The promised epoch, if this primary takes writes with semi-sync on and has had one acked since mysqld started.
 pub(crate) fn serving(
     observed: &Observed,
     persisted: &Persisted,

@@ -146,7 +146,7 @@ pub fn converge(
     if let Some(kill) = fence::kill_first(&view, &desired.goal, &promise) {
         return kill;
     }
-    // Persist these generations first, so that a restarted agent cannot resume an older state that breaks its claims.
+    // For these goals, persist the generation first, so that a restarted agent cannot resume an older state.
     let binds = matches!(desired.goal, Goal::Demote { .. } | Goal::Revoke)
         || !locked_out(&desired.goal).is_empty();
     let is_unheard = persisted.generation < desired.generation;
@@ -354,7 +354,7 @@ fn settle_accounts(view: &View<'_>) -> Option<NextStep> {
 fn settle_users(view: &View<'_>) -> Option<NextStep> {
     let action = Action::SettleUsers;
     let waits = view.memory.pause(&action, view.now_ms).is_some();
-    // Not while seeding: each attempt stalls the applier, which has the backlog of a clone to apply.
+    // Not on a move's target that is still catching up after its clone: each attempt would stall the applier.
     (view.observed.users.due && !waits && !view.is_seeding).then(|| view.attempt(action))
 }
 
@@ -380,11 +380,11 @@ fn admitted(desired: &Desired) -> Vec<String> {
 
 /// An applier that stopped with an error is started again this often.
 const APPLIER_RETRY_MS: u64 = 10_000;
-/// The part of each retry period in which a restart is tried. It is longer than the supervisor's pause between steps.
+/// How long, in each applier retry period, a restart is tried. Longer than the supervisor's pause between steps.
 const APPLIER_RETRY_WINDOW_MS: u64 = 300;
 
-/// The GTIDs kept from all finished epochs, or `None` if the history has no epoch from `since` on. Each `kept` is the
-/// whole starting set of the next epoch, so the newest contains the others.
+/// The GTIDs that survived all finished epochs, or `None` if the history has no epoch from `since` on. Each epoch's
+/// `kept` is the whole GTID set that the next began with, so the newest contains the others.
 fn kept_since(history: &[FinishedEpoch], since: Epoch) -> Option<GtidSet> {
     history
         .iter()

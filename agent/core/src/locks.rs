@@ -18,7 +18,7 @@ pub const APPLIER_WAIT_MS_DEFAULT: u64 = 5_000;
 pub const ROW: &str = "a row";
 /// InnoDB's row lock wait times out after 50 s and the applier retries, so a longer limit would never be reached.
 const ROW_WAIT_MS_MAX: u64 = 40_000;
-/// How many steps a chain of waiting lock holders is followed. The limit stops the search in a cycle.
+/// How many links of a chain of lock waits are followed. The limit ends the search if the chain is a cycle.
 const CHAIN_MAX: usize = 8;
 
 /// A client or system connection in mysqld.
@@ -89,14 +89,14 @@ pub struct Kill {
     pub session: Session,
     /// The locked object that the applier waits for.
     pub object: String,
-    /// Use KILL QUERY. It is tried first, as a killed connection's last bytes can reach a client that is logging in.
+    /// Use KILL QUERY, not KILL. Tried first, as a killed connection's last bytes can reach a client logging in.
     pub is_statement_only: bool,
 }
 
 /// The state kept between two polls of the locks.
 #[derive(Clone, Debug, Default)]
 pub struct LockWatch {
-    /// When each wait was first seen. The process list cannot say it: an applier's time there is the age of its transaction.
+    /// When each lock wait was first seen. The process list is no help: it shows an applier's transaction age.
     since_ms: BTreeMap<(u64, u64, String), u64>,
     /// The sessions that got a KILL at the last poll.
     killed: BTreeSet<u64>,
@@ -193,7 +193,7 @@ fn head<'a>(locks: &'a [Lock], mut object: &'a str) -> Option<&'a Session> {
     found
 }
 
-/// The other sessions that hold a lock which conflicts with the one that is waited for.
+/// The other sessions that hold a lock which conflicts with the lock request `wait`.
 fn blockers<'a>(locks: &'a [Lock], wait: &'a Lock) -> impl Iterator<Item = &'a Session> {
     let blocking = locks.iter().filter(move |held| {
         held.is_granted

@@ -26,7 +26,7 @@ const START_PAUSE_MS_MAX: u64 = 60_000;
 const SETTLED_MS: u64 = 1_000;
 /// Commits that wait this long are late: an acknowledgement only takes a round trip and a disk write.
 const LATE_MS: u64 = 1_000;
-/// The first and longest delay between `Work::Push` writes while commits stay blocked. Each leaves a session waiting.
+/// The first and longest delay between extra writes to release stuck commits. Each write may block a session.
 const PUSH_PAUSE_MS_MIN: u64 = 1_000;
 const PUSH_PAUSE_MS_MAX: u64 = 60_000;
 /// The delay after a failed clone: a donor serves one clone at a time, and each attempt opens and closes this server.
@@ -54,7 +54,7 @@ pub struct Waiting {
     /// `gtid_executed` when the wait began. It grows whenever a commit is released.
     pub executed: GtidSet,
     pub since_ms: u64,
-    /// How many `Work::Push` writes were started during this wait, and when the last one was.
+    /// How many extra rows were written to release the waiting commits, and when the last one was.
     pub pushes: u32,
     pub pushed_ms: u64,
 }
@@ -78,15 +78,15 @@ pub struct Memory {
     pub work_failure: Option<(Work, String, u64)>,
     /// The epoch and mysqld run in which rotating the binary log was tried, successfully or not.
     pub rotated: Option<(Epoch, Incarnation)>,
-    /// The generation for which a switchover candidate last tried to rotate its binary log, successfully or not.
+    /// The generation for which this switchover candidate last tried to rotate its binary log.
     pub prepared: Option<Generation>,
     /// The epoch and mysqld run in which the primary's first row was acknowledged.
     pub term_row: Option<(Epoch, Incarnation)>,
-    /// The generation for which a `Work::Confirm` row is being written, concurrently with other work.
+    /// The generation for which the coordinator's requested test row is being written, alongside other work.
     pub confirming: Option<Generation>,
-    /// When the latest `Work::Confirm` write failed, if it did.
+    /// When writing the coordinator's requested test row last failed, if it did.
     pub confirm_failed_ms: Option<u64>,
-    /// The generation for which a `Work::Confirm` row was written and acknowledged.
+    /// The generation for which the coordinator's requested test row was written and acknowledged.
     pub confirmed: Option<Generation>,
     /// The replication accounts that were set up, and the mysqld run in which that was done.
     pub accounts: Option<(Incarnation, Vec<String>)>,
@@ -94,7 +94,7 @@ pub struct Memory {
     pub locked_out: Option<(Incarnation, Vec<String>)>,
     /// Set while commits are waiting for acknowledgements.
     pub waiting: Option<Waiting>,
-    /// The mysqld run and the newest acker connection for which a `Work::Push` row was written.
+    /// The mysqld run and newest acker connection for which a row was written to release stuck commits.
     pub pushed: Option<(Incarnation, u64)>,
     /// Since when the source has been refusing this tablet.
     pub io_fatal_since_ms: Option<u64>,
@@ -102,9 +102,9 @@ pub struct Memory {
     pub io_started_ms: Option<u64>,
     /// When the SQL thread was started last.
     pub sql_started_ms: Option<u64>,
-    /// The applier has stopped on an error, and where.
+    /// Set while the applier is stopped on an error, with the GTIDs that it had applied.
     pub stopped: Option<Stopped>,
-    /// The received GTIDs when the relay log was put at risk. If the server still has them, nothing was lost.
+    /// The received GTIDs before a change of source that may discard the relay log, to check later for a loss.
     pub at_risk: Option<GtidSet>,
     /// The `server_uuid` and the applied GTIDs at the last observation.
     pub data: Option<(String, GtidSet)>,
@@ -114,7 +114,7 @@ pub struct Memory {
     pub given_up_ms: Option<u64>,
     /// When mysqld was last started, and how many starts in a row came soon after the previous one.
     pub mysqld_started: Option<(u64, u32)>,
-    /// For failed clones of the old server in this desired state: the count of mysqld runs, the last run and the error.
+    /// Failed clones of a migration's old server: in how many mysqld runs they failed, the last run, the error.
     pub old_copies_failed: Option<(u32, Incarnation, String)>,
 }
 
@@ -176,8 +176,8 @@ impl Memory {
         self.data = Some((server.server_uuid.clone(), server.executed.clone()));
     }
 
-    /// Tracks a stopped applier. A restart clears its error briefly, so only progress or a thread that keeps running
-    /// resets this.
+    /// Tracks an applier that stopped on an error. Restarting it clears the error briefly, so it counts as recovered
+    /// only once it makes progress or keeps running.
     fn look_at_applier(&mut self, observed: &Observed, now_ms: u64) {
         let Some(server) = &observed.server else {
             return;
@@ -244,7 +244,7 @@ impl Memory {
             .is_some_and(|it| now_ms.saturating_sub(it.since_ms) >= LATE_MS)
     }
 
-    /// Whether a `Work::Push` write is due. One per acker connection is enough, as all received on it is acknowledged.
+    /// Whether to write an extra row to release stuck commits. One per acker connection is enough.
     pub fn push_is_due(&self, incarnation: Incarnation, acker: u64, now_ms: u64) -> bool {
         let Some(waiting) = self.waiting.as_ref().filter(|_| self.is_late(now_ms)) else {
             return false;
@@ -380,7 +380,7 @@ impl Memory {
         } = work
         {
             if outcome.is_err() && self.pushed == Some((*incarnation, *acker)) {
-                // The write is retried after its delay.
+                // The row that releases stuck commits is written again after its retry delay.
                 self.pushed = None;
             }
             return;

@@ -63,7 +63,7 @@ pub struct OldServer {
 /// The progress of a schema change, as recorded in the server itself.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum SchemaChangeState {
-    /// Recorded before the first statement. Without a later record the outcome is unknown, as DDL is not transactional.
+    /// Recorded before the first DDL statement. If no later record follows, the outcome is unknown.
     Started,
     Done,
     Failed {

@@ -18,17 +18,17 @@ pub struct Primaryship {
     pub tail_cut: bool,
 }
 
-/// The boot and the server in which the tablet acknowledged writes. If either changes, it may have lost some.
+/// The host boot and server uuid under which the tablet acknowledged writes. A change of either may lose some.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Acking {
     pub boot_id: String,
     pub server_uuid: String,
 }
 
-/// The agent's memory across restarts.
+/// The agent's state that survives its restarts.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Persisted {
-    /// The tablet's cluster, set at first contact, and its coordinator group. It never returns to an older group.
+    /// The id of the tablet's cluster and coordinator group, set at first contact. An older group is never rejoined.
     pub cluster_id: Option<String>,
     /// The highest epoch that the tablet has promised. It takes no part in older epochs.
     pub promised: Epoch,
@@ -54,7 +54,7 @@ pub enum Record {
         epoch: Epoch,
         generation: Generation,
     },
-    /// `Promise` and `PrimaryshipBegins` in one record, because a switchover waits for each write to disk.
+    /// Promises an epoch and begins being its primary in one record, as a switchover waits for each disk write.
     PromiseAsPrimary {
         epoch: Epoch,
         generation: Generation,
@@ -70,7 +70,7 @@ pub enum Record {
         incarnation: Incarnation,
     },
     TailCut,
-    /// The former primary has no transactions left beyond those that were kept.
+    /// The former primary no longer has any transaction that the failover or switchover did not keep.
     PrimaryshipOver,
     /// The replica set has never had a primary, so this tablet cannot have lost acknowledged writes.
     NothingAcknowledged,
@@ -88,7 +88,7 @@ pub enum Record {
     CloneNeeded {
         reason: String,
     },
-    /// Written before a clone starts: an interrupted one destroys both the old data and the sign that it was needed.
+    /// Written before a clone starts, as an interrupted clone destroys the old data and the evidence that it was due.
     CloneBegins {
         reason: String,
     },

@@ -71,13 +71,13 @@ pub fn report(
         stop_asked: observed.stop_asked,
         mysql_version: server.and_then(|server| server.version),
         committing: server.and_then(|server| server.committing.clone()),
-        // True even if accounts cannot be created. Otherwise routers would run all statements with their own, fully
-        // privileged account.
+        // `knows_users` is true even if accounts cannot be created. Otherwise routers would run all statements with
+        // their own, fully privileged account.
         knows_users: true,
         has_keyspace_accounts: true,
         atomic_commits: match server.and_then(|server| server.version) {
             Some(version) if version < MYSQL_VERSION_MIN => AtomicCommits::Unsupported,
-            // The task that checks the tables changes this to `Ready`.
+            // The task that checks the tables for atomic commits later changes this to `Ready`.
             _ => AtomicCommits::Unknown,
         },
         not_copied: observed.not_copied.tables.clone(),
@@ -119,7 +119,7 @@ fn mysqld_state(
     }
 }
 
-/// Detects a primary that has lost its data. A real primary has run before, so starting on blank data cannot revive it.
+/// Detects a primary whose data directory is missing or blank. Starting mysqld cannot bring such a primary back.
 fn lost_primary(
     observed: &Observed,
     persisted: &Persisted,

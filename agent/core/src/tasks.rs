@@ -26,7 +26,7 @@ pub fn is_newer(new: &Desired, old: &Desired) -> bool {
         && revisions.is_none_or(|(new, old)| new.revision >= old.revision)
 }
 
-/// Whether a job may start. Its order may predate this host's loss of data, and an empty server must not be backed up.
+/// Whether a job may start. The host may have lost its data since, and an empty server must not be backed up.
 pub fn may_start(kind: JobKind, report: &Report) -> bool {
     let is_whole = report.mysqld == MysqldState::Running && !report.amnesiac;
     is_whole || !matches!(kind, JobKind::Copy | JobKind::Verify)
@@ -42,7 +42,7 @@ pub fn pace(report: &Report) -> u64 {
     }
 }
 
-/// Whether restored data may replace the tablet's data. Not in a later epoch, which may rely on the current data.
+/// Whether restored data may replace the tablet's. Not after a change of primary, which may rely on the tablet's data.
 pub fn may_install(goal: &Goal, epoch: Epoch, ordered_in: Epoch) -> bool {
     let is_spare = match goal {
         Goal::Replica { candidacy, .. } => *candidacy == Default::default(),
@@ -64,7 +64,7 @@ pub struct OldestLog {
     pub through: GtidSet,
 }
 
-/// Why a file is purged.
+/// Why a binary log file is purged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Purge {
     Expired,
@@ -74,7 +74,7 @@ pub enum Purge {
     Unarchived,
 }
 
-/// `expire_s` is mysqld's configured `binlog_expire_logs_seconds`, where 0 means never.
+/// Whether and why to purge the oldest binary log. `expire_s` is `binlog_expire_logs_seconds`; 0 means never.
 pub fn purge(
     oldest: &OldestLog,
     archived: &GtidSet,

@@ -195,7 +195,7 @@ impl File {
 /// The body of a tagged GTID event: numbered fields, encoded as variable-length integers.
 fn tagged(id: &TransactionId) -> Vec<u8> {
     let mut body = Vec::new();
-    // The version, the total length and the last mandatory field; then field 0 (the flags) and field 1 (the UUID).
+    // The event's version, total length and last mandatory field; then field 0 (flags) and field 1 (the UUID).
     for value in [1, 100, 5, 0, 1, 1] {
         put_variable(&mut body, value);
     }

@@ -1,4 +1,4 @@
-//! Reads the first bytes of an input as choices. If the input is too short, each choice is its first option.
+//! Reads the first bytes of a fuzz input as test options. If the input is too short, each takes its first value.
 
 use vt_sql::{ClientCharset, LexOptions};
 use vt_wire::Capabilities;

@@ -100,7 +100,7 @@ fn decode(reader: &mut Compression, wire: &[u8], out: &mut Vec<u8>) -> Option<us
     }
 }
 
-/// Checks that, however the input is split, only packet sequence numbers change, continuing from the last frame read.
+/// Checks that compressing changes only the packets' sequence numbers, which continue from the last frame read.
 fn numbers(algorithm: Algorithm, plain: &[u8], cuts: Cuts, read_sequence: u8) {
     let mut writer = Compression::new(algorithm);
     let question = [0, 0, 0, read_sequence, 0, 0, 0];

@@ -1,5 +1,5 @@
-//! Checks statement keys: they are equal for statements that differ only in constants, whitespace and comments, and
-//! differ if a word differs.
+//! Checks statement keys (normalised SQL): they are equal for statements that differ only in constants, whitespace and
+//! comments, and differ if a word differs.
 //!
 //! A key is never parsed as SQL: it has no spaces between operators, so `/ *` would look like the start of a comment.
 
@@ -8,7 +8,7 @@ use vt_sql::{LexOptions, Lexer, TokenKind, append_key};
 use crate::choices::Choices;
 use crate::disguise::{Names, disguised};
 
-/// Computes the key of arbitrary bytes, and compares it with the keys of two variants of them.
+/// Computes the statement key (normalised SQL) of arbitrary bytes, and compares it with those of two variants.
 pub fn check(input: &[u8]) {
     let mut choices = Choices::new(input);
     let options = choices.lex_options();

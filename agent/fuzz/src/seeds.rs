@@ -1,5 +1,5 @@
-//! Seed inputs that resemble real traffic. They are built by the crates' own writers, and prefixed with the choice
-//! bytes of their check.
+//! Seed inputs that resemble real traffic. They are built with the crates' own encoders, and begin with the bytes from
+//! which their fuzz check reads its options.
 
 use vt_wire::auth::Nonce;
 use vt_wire::command::{CommandByte, encode, encode_query};
@@ -109,7 +109,7 @@ pub const SQL: &[&[u8]] = &[
     b"REPEAT",
 ];
 
-/// Builds a seed: the check's choice bytes, followed by the data.
+/// Builds a seed input: the bytes that select the fuzz check's options, followed by the data.
 fn behind(choices: &[&[u8]], matter: &[u8]) -> Vec<u8> {
     [&choices.concat()[..], matter].concat()
 }

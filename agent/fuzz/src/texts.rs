@@ -80,7 +80,7 @@ fn looks_like_its_kind(kind: TokenKind, text: &[u8], options: &LexOptions) -> bo
     }
 }
 
-/// Checks that each statement begins and ends with a token, and that only trivia and one semicolon separate two.
+/// Checks that statements begin and end with a token, with only whitespace, comments and one `;` between them.
 fn statements_cover(sql: &[u8], options: &LexOptions, found: &[Statement]) {
     assert!(!found.is_empty());
     let mut from = 0;
@@ -134,7 +134,7 @@ fn is_the_same_alone(sql: &[u8], from: usize, options: &LexOptions, statement: &
             .map(moved)
             .eq(statement.schemas.iter().copied())
     );
-    // These traits may come from the text after it: a version comment, or text that cannot be lexed reliably.
+    // These traits may come from the text after the statement: a version comment, or text that is ambiguous to lex.
     let behind = Traits::OPEN_VERSION_COMMENT | Traits::UNCLEAR;
     assert_eq!(
         alone.traits | behind,
@@ -204,7 +204,7 @@ fn is_planned(statement: &Statement) {
     }
 }
 
-/// Checks that a leading `traceparent` comment does not change the statements, and that one is only found in a comment.
+/// Checks that a leading `traceparent` comment changes no statement, and that trace ids are found only in comments.
 fn traces_do_not_matter(sql: &[u8], options: &LexOptions, found: &[Statement]) {
     const COMMENT: &[u8] =
         b"/*traceparent='00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01'*/";
@@ -224,7 +224,7 @@ fn traces_do_not_matter(sql: &[u8], options: &LexOptions, found: &[Statement]) {
 
 /// Checks that changing constants, whitespace, comments and quoted names does not change the classification.
 fn constants_do_not_matter(sql: &[u8], options: &LexOptions, found: &[Statement], seed: u8) {
-    // Skip `UNCLEAR` statements: their meaning may depend on the next byte, and they are refused anyway.
+    // Skip statements that are ambiguous to lex: the next byte may change their meaning, and they are refused anyway.
     if found.iter().any(|it| it.traits.contains(Traits::UNCLEAR)) {
         return;
     }

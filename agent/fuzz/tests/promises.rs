@@ -55,7 +55,7 @@ fn near(target: Target) -> impl Strategy<Value = Vec<u8>> {
     (select(seeds), vec(any_damage(), 0..4)).prop_map(|(seed, damages)| damaged(seed, damages))
 }
 
-/// Generates inputs of random choice bytes followed by the target's fragments.
+/// Generates fuzz inputs: five random option bytes, followed by a random mix of the target's fragments.
 fn glued(target: Target) -> impl Strategy<Value = Vec<u8>> {
     let text = vec(select(target.pieces), 0..24).prop_map(|pieces| pieces.concat());
     (vec(any::<u8>(), 5), text).prop_map(|(choices, text)| [choices, text].concat())

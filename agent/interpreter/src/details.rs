@@ -1,4 +1,4 @@
-//! Reads the [`Details`] of a table from the servers.
+//! Reads a table's [`Details`] from the servers: a view's query, its triggers, or rows left in the wrong shards.
 
 use vt_planner::sharding::{Details, Refusal, View};
 
@@ -50,7 +50,7 @@ pub async fn read<S: Servers>(
         for part in others {
             details.has_stray_rows |= match servers.query_as_keyspace(keyspace, &part).await {
                 Ok(rows) => !rows.is_empty(),
-                // CREATE TABLE has not reached those shards yet.
+                // CREATE TABLE has not reached the queried shards yet.
                 Err(error) if S::error_code(&error) == Some(NO_SUCH_TABLE) => false,
                 Err(error) => return Err(error),
             };

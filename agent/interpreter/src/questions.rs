@@ -13,14 +13,14 @@ use crate::steps::run_steps;
 const QUESTIONS_MAX: usize = 1_024;
 /// MySQL's ER_TOO_BIG_SELECT.
 const TOO_BIG_SELECT: u16 = 1104;
-/// The limit on the total size of the keys that one probe returns.
+/// The limit on the total size of the keys returned by one probe (a query that the planner runs to plan).
 const PROBE_BYTES_MAX: usize = 4 << 20;
 
 /// Errors that another plan may avoid: a missing privilege (1142, 1143), a planner refusal (1235), an expression that
 /// the statement itself may skip or ignore (1242, 1690), and an ambiguous table in FOR UPDATE OF (3568, 3569).
 const ERRORS_OF_ONE_PLAN: [u16; 7] = [1142, 1143, 1235, 1242, 1690, 3568, 3569];
 
-/// An optional query may use [`Catalog::shipped_bytes_max`] divided by this, as its plan holds more copies of the rows.
+/// An optional planning query's size limit is [`Catalog::shipped_bytes_max`] over this: its rows are copied more.
 const ATTEMPT_DIVISOR: usize = 3;
 
 /// The answer to a query of the planner.
@@ -31,7 +31,7 @@ struct Literals {
     has_warnings: bool,
 }
 
-/// Plans a SELECT, INSERT, REPLACE, UPDATE or DELETE. The plan's parts still lack the rows of its fetches.
+/// Plans a SELECT, INSERT, REPLACE, UPDATE or DELETE. Rows needed from other servers are not yet in its SQL.
 pub async fn plan<S: Servers>(
     servers: &mut S,
     scope: &mut S::Scope,
@@ -207,7 +207,7 @@ async fn lookup_rows<S: Servers>(
     writes: bool,
     bytes_max: usize,
 ) -> Result<Answer, S::Error> {
-    // Without autocommit the query itself would begin the client's transaction, and hold its locks there.
+    // Without autocommit, this query would begin the client's transaction and leave its locks there.
     if writes || !servers.is_autocommit() {
         servers.begin().await?;
     }
@@ -268,7 +268,7 @@ async fn uncommitted<S: Servers>(
     })
 }
 
-/// Runs an optional query. An error becomes an answer only if the transaction is intact and another plan may avoid it.
+/// Runs a query that planning can do without. Errors that another plan may avoid are returned as an answer.
 async fn attempt<S: Servers>(
     servers: &mut S,
     query: &Query,

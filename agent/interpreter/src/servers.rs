@@ -6,7 +6,7 @@ use vt_planner::sharding::{
 };
 use vt_sql::{LexOptions, syntax::Modes};
 
-/// The errors that end a [`Lookups::Uncommitted`] connection's wait for a metadata lock (1205) or a full pool (9006).
+/// The errors with which a READ UNCOMMITTED side connection gives up on a metadata lock (1205) or full pool (9006).
 pub(crate) const ERRORS_OF_WAITING: [u16; 2] = [1205, 9006];
 
 /// The values of a row in the text protocol.
@@ -34,7 +34,7 @@ pub struct Changes {
     pub conditions: Vec<Row>,
 }
 
-/// Whether statements go to the transaction of consistent lookups, which commits before the client's.
+/// Whether statements run in the separate transaction for lookup vindex rows, which commits before the client's.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum Lookups {
     #[default]
@@ -45,7 +45,7 @@ pub enum Lookups {
     Uncommitted,
 }
 
-/// In all methods, a server's error is an `Err`, and a `part` of `None` means any server that can run the statement as it is.
+/// Runs SQL on the servers. A server's error is an `Err`; a `part` of `None` means any server that can run the SQL.
 #[expect(async_fn_in_trait, reason = "a session never leaves its thread")]
 pub trait Servers {
     /// The keyspaces of one statement. A router fixes them when planning begins, because routing may change at any time.
@@ -102,14 +102,14 @@ pub trait Servers {
         id: u64,
     ) -> Result<(), Self::Error>;
 
-    /// Raises a sequence above the ids that a table has now.
+    /// Raises a sequence above the highest id that is now in `table`.
     async fn raise_to_rows(
         &mut self,
         sequence: &Sequence,
         table: (&str, &[u8]),
     ) -> Result<(), Self::Error>;
 
-    /// Plans a statement that the planner has generated: finds its scope, and calls [`crate::prepare`] with it.
+    /// Plans a statement that the planner has generated: finds its keyspaces, and calls [`crate::prepare`].
     async fn prepare_inner(&mut self, sql: &[u8]) -> Result<Plan, Self::Error>;
 
     /// Runs `sql` on the server and in the schema of `part`.
@@ -140,7 +140,7 @@ pub trait Servers {
     /// Runs a write on the server and in the schema of `part`.
     async fn write(&mut self, part: Option<&Part>, sql: Vec<u8>) -> Result<Changes, Self::Error>;
 
-    /// Runs the queries of all fetches, at the same time if it can. `take` gets each row with the index of its fetch.
+    /// Runs the queries for rows that other servers need, concurrently if it can. `take` gets each row and query index.
     async fn fetch(
         &mut self,
         fetches: &[Fetch],

@@ -41,7 +41,7 @@ pub async fn run_steps<S: Servers>(
 /// How a step's result counts towards the result that the client gets.
 #[derive(Clone, Copy)]
 struct Counting<'a> {
-    /// How many affected rows the client is told for each row that the step changes.
+    /// How much each row that the step changes adds to the client's affected row count.
     weight: u64,
     new_ids: Option<&'a NewIds>,
 }
@@ -158,7 +158,7 @@ async fn first_inserted<S: Servers>(
         range.as_bytes(),
     ]
     .concat();
-    // On the client's own connection, the query would start its snapshot early.
+    // Use a separate connection: on the client's own, this query would start its snapshot too early.
     let before = servers.set_lookups(Lookups::Uncommitted);
     let mut found = servers.query(Some(part), sql.clone()).await;
     servers.set_lookups(before);

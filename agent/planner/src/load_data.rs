@@ -28,7 +28,7 @@ pub struct LoadData {
     lines_to_skip: u64,
     /// The column or variable for each field of a line. Empty means all columns.
     targets: Vec<Target>,
-    /// For each target, whether it is a column with a character set.
+    /// For each column or variable that a field is loaded into, whether it is a column with a character set.
     is_text: Vec<bool>,
     /// The columns of SET, with their expressions.
     computed: Vec<(Vec<u8>, Vec<Piece>)>,
@@ -363,7 +363,7 @@ impl LoadData {
         batch
     }
 
-    /// The start of the INSERT. LOCAL implies IGNORE, as in MySQL, which cannot stop a client that is sending a file.
+    /// The start of the generated INSERT. As in MySQL, LOCAL implies IGNORE, because an upload cannot be stopped.
     fn head(&self) -> Vec<u8> {
         let stored = self.targets.iter().filter_map(|it| match it {
             Target::Column(name) => Some(name),
@@ -438,7 +438,7 @@ impl LoadData {
             return sql.push(b'\'');
         }
         let charset = self.charset.as_deref().unwrap_or("binary");
-        // MySQL rejects a literal that is invalid in its character set. That is correct, unless the column is a BLOB.
+        // MySQL rejects a literal that is invalid in its character set, which is wanted unless the column is a BLOB.
         let is_valid =
             is_text || !charset.starts_with("utf8") || std::str::from_utf8(bytes).is_ok();
         sql.extend(

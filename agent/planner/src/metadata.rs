@@ -40,7 +40,7 @@ pub use subject::{Question, Subject};
 #[derive(Debug, Clone, Copy)]
 pub struct AnsweringShard<'a> {
     pub keyspace: &'a str,
-    /// The schema of that shard, which is the connection's current database.
+    /// The answering shard's schema, which is the connection's current database.
     pub schema: &'a str,
     /// All shard schemas that this server may have, of any keyspace. Clients must not see them.
     pub shards: &'a [&'a str],

@@ -4,7 +4,7 @@
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Rows {
     pub columns: Vec<String>,
-    /// `None` is NULL.
+    /// The values of each row. `None` is NULL.
     pub rows: Vec<Vec<Option<Vec<u8>>>>,
 }
 

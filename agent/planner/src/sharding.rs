@@ -1,9 +1,9 @@
-//! Plans statements of sharded keyspaces: which servers run a statement, and with which text. The
-//! text is the client's own with the table names replaced. A table in several shards is read as one
-//! derived table, so MySQL computes the result and the router evaluates no expressions.
+//! Plans statements of sharded keyspaces: which servers run a statement, and with which text. The text is the client's
+//! own with the table names replaced. A table in several shards is read as one derived table, so MySQL computes the
+//! result and the router evaluates no expressions.
 //!
-//! Planning does no I/O. What it lacks comes back as [`Route::Ask`]; the caller finds the answer
-//! and plans the same text again.
+//! Planning does no I/O. If the planner lacks information, it returns a question as [`Route::Ask`]; the caller finds
+//! the answer and plans the same text again.
 //!
 //! The layers, from the top; each imports only those below it:
 //!

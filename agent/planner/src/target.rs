@@ -17,7 +17,7 @@ pub struct Target {
     pub place: ShardTarget,
 }
 
-/// The part of the keyspace that a target selects. Unless it is `Whole`, statements are sent unplanned.
+/// The shards that a database name such as `shop:-80` selects. Unless it is `Whole`, statements bypass the planner.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ShardTarget {
     Whole,

@@ -35,7 +35,7 @@ impl<'a> Admission<'a> {
             self.check_workflows(&analysis.schemas, sql)?;
         }
         if matches!(analysis.first.kind, Kind::Show(_) | Kind::LockTables) {
-            // Dumps send such statements, perhaps to a router that has never heard of the move.
+            // Dump tools send SHOW and LOCK TABLES, perhaps to a router that does not know yet that a table has moved.
             check_unparked(sql, &self.state.common.lex)?;
         }
         self.check_shard(&analysis.first.kind)?;
@@ -63,7 +63,7 @@ impl<'a> Admission<'a> {
         }
     }
 
-    /// Checks that the user has the rights in `needs` for a text that names these keyspaces.
+    /// Checks that the user has the rights in `needs` for SQL that names the keyspaces in `named`.
     pub fn check_rights(
         &self,
         needs: Needs,
@@ -107,7 +107,7 @@ impl<'a> Admission<'a> {
         }
     }
 
-    /// Whether rights on single tables allow a text that the user's rights in whole keyspaces do not.
+    /// Checks whether grants on single tables allow SQL that the user's keyspace-wide rights do not.
     fn check_tables(
         &self,
         user: &Known,
@@ -149,8 +149,8 @@ impl<'a> Admission<'a> {
         tables::check(user, needs, &text, refusal)
     }
 
-    /// Whether a text that names these keyspaces moves the session's connection out of its schema. A schema cannot be
-    /// unset, so the connection goes to `information_schema`, and unqualified names resolve there.
+    /// Whether SQL that names these keyspaces runs outside the connection's default schema. MySQL cannot unset that
+    /// schema, so the connection uses `information_schema`, and unqualified names resolve there.
     fn leaves_schema(&self, needs: Needs, named: &[String]) -> bool {
         let own = self.state.database_name();
         let lease = self.state.lease.as_ref();

@@ -114,7 +114,7 @@ pub fn analyse_classified(
 }
 
 impl Analysis {
-    /// Whether the router answers a statement with this plan itself, without a server.
+    /// Whether the router answers the statement itself, without a server.
     #[must_use]
     pub fn is_local(&self) -> bool {
         is_local(self.plan)
@@ -137,7 +137,7 @@ impl Analysis {
     }
 }
 
-/// Each statement with its part of the text. Its span alone would leave out the marks of a version comment around it.
+/// Each statement with its SQL text, including any `/*! .. */` markers around it, which its span leaves out.
 pub fn statements_with_text<'a>(
     sql: &'a [u8],
     options: &'a LexOptions,
@@ -238,7 +238,7 @@ fn keeps_reading(assignment: &Assignment, sql: &[u8], options: &LexOptions) -> b
     }
 }
 
-/// Whether the router answers a statement with this plan itself, without a server.
+/// Whether the router itself answers a statement with this `Plan`, without asking a MySQL server.
 fn is_local(plan: Plan) -> bool {
     matches!(
         plan,
@@ -436,7 +436,7 @@ mod tests {
             analysed("SELECT * FROM a.t JOIN `a`.u JOIN b.v").schemas,
             ["a", "b"]
         );
-        // This must also work with too many names to compare each with all others.
+        // Deduplication must stay fast with 200,000 names, too many to compare in pairs.
         let many: Vec<String> = (0..200_000)
             .map(|it| format!("k{}.t", it % 100_000))
             .collect();

@@ -62,7 +62,7 @@ use super::state::{LockChange, State, TransactionEnd, Visibility};
 use super::topology::Topology;
 use crate::spans::Span;
 
-/// Longer statements are not parsed a second time.
+/// The length in bytes above which the router does not parse a statement a second time.
 const SHORT_LENGTH_MAX: usize = 4096;
 /// How long an unreachable replica is skipped.
 const SHUN_TIME: Duration = Duration::from_secs(1);
@@ -90,7 +90,7 @@ pub struct Worker {
     /// Selects the statements to trace. `None` disables tracing.
     pub sampler: Option<Sampler>,
     pub shunned: RefCell<BTreeMap<Endpoint, Instant>>,
-    /// Users local to this router that have no account on a server. They connect with the routers' account instead.
+    /// The (server, user) pairs where a user of this router's local file has no account, and uses the routers' own.
     pub strangers: RefCell<BTreeMap<(Endpoint, String), Instant>>,
     pub catalog: CatalogCache,
     pub statements: StatementCache,
@@ -160,7 +160,7 @@ pub struct Request {
     pub answer: Answer,
     /// Whether the request is safe to run twice.
     pub is_read_only: bool,
-    /// See [`Request::writes`].
+    /// Whether the statement may change rows, not counting stored functions; see [`Request::writes`].
     pub may_write: bool,
     pub traits: Traits,
     pub untracked: Untracked,
@@ -222,7 +222,7 @@ impl Request {
         }
     }
 
-    /// Takes over what is known of its text.
+    /// Copies the analysis of the request's SQL into the request.
     pub fn describe(&mut self, analysis: Analysis) {
         self.is_read_only = analysis.is_read_only;
         self.may_write = analysis.may_write;

@@ -77,7 +77,7 @@ struct CachedKeyspace {
     /// The destination of each shard's statements.
     targets: Rc<[Target]>,
     tables: BTreeMap<Vec<u8>, Table>,
-    /// The table definitions that `templates` were built from, including those that have expired.
+    /// The table definitions that the cached plans were built from, including definitions that have expired.
     planned_with: Rc<RefCell<BTreeMap<Vec<u8>, Table>>>,
     /// No entry in `tables` is older than this.
     since: Instant,
@@ -374,7 +374,7 @@ impl CatalogCache {
         known.insert(skeleton.key.clone().into(), template);
     }
 
-    /// The cached column definitions for such a statement. `learnt`, if given, is stored first.
+    /// The cached column definitions for statements that differ from `sql` only in literals. Stores `learnt` first.
     pub fn origins(
         &self,
         catalog: &StatementCatalog,
@@ -501,9 +501,9 @@ pub struct StatementCatalog {
     /// The plan's share of the router's memory budget.
     pub memory: Option<RefCell<crate::net::memory::Share>>,
     sequences: Rc<Counters>,
-    /// The sequences that were raised for this statement, and above which ids.
+    /// The sequences that were advanced for this statement, each with the id that it was advanced past.
     pub raised: Vec<(Sequence, u64)>,
-    /// The plan is only explained, so no sequence is raised for it.
+    /// The statement is only being explained, so planning advances no sequence.
     pub is_explained: bool,
     pub id_spacing: IdSpacing,
     pub is_strict: bool,

@@ -31,7 +31,7 @@ use super::backend::{Failure, Worker};
 use super::error::RouterError;
 pub use crate::elsewhere::Checks;
 
-/// How long to wait for this router to receive a change. After that, statements may briefly see the old state.
+/// How long to wait for this router to receive new routing. After a timeout, statements may briefly use the old.
 const NEWS_TIME_MAX: Duration = Duration::from_secs(2);
 
 fn refusal(reason: String) -> Failure {
@@ -44,7 +44,7 @@ fn compile(vschema: &str) -> Option<CompiledKeyspace> {
 }
 
 impl Inspector<'_> {
-    /// Checks a DDL statement. Returns the facts about those of its tables that are in the vschema.
+    /// Checks a DDL statement. Returns the metadata of each table that it changes and that the vschema lists.
     pub async fn check_statement(
         &self,
         changes: &Changes,
@@ -98,7 +98,7 @@ impl Inspector<'_> {
         }
     }
 
-    /// Fails if the new vschema would hide rows. Returns warnings.
+    /// Fails if, under the new vschema, queries would look for existing rows in the wrong shard. Returns warnings.
     pub async fn check_vschema(
         &self,
         before: &CompiledKeyspace,
@@ -267,7 +267,7 @@ async fn await_routing(worker: &Worker, is_wanted: impl Fn(&RoutingSnapshot) -> 
     timeout(NEWS_TIME_MAX, heard).await.is_ok()
 }
 
-/// Runs the definition checks that the leading coordinator requests. The leader limits their concurrency.
+/// Runs the checks of DDL and vschemas that the leading coordinator requests. The leader limits their concurrency.
 pub async fn serve(worker: Rc<Worker>, shared: Arc<Shared>, mut checks: Checks) {
     while let Some((check, answer)) = checks.recv().await {
         let (worker, shared) = (Rc::clone(&worker), Arc::clone(&shared));

@@ -93,7 +93,7 @@ impl Elsewhere {
     }
 }
 
-/// Hands the leader's checks of definitions to the router, which can ask the servers.
+/// Passes the leading coordinator's checks of DDL and vschemas to the router, which can query the servers.
 #[derive(Clone, Debug)]
 pub struct Checker(mpsc::Sender<(DefinitionCheck, oneshot::Sender<Verdict>)>);
 

@@ -88,7 +88,7 @@ pub const SHIPPED_BYTES_MAX_DEFAULT: usize = 48 << 20;
 pub const SERVER_VERSION_DEFAULT: &str = "8.4.0-vitrail";
 /// The stack size of a thread. The planner recurses up to its nesting limits. Only used pages take memory.
 const STACK_BYTES: usize = 32 << 20;
-/// How often a drain polls whether all sessions have ended, in addition to being notified.
+/// How often a shutdown polls whether all sessions have ended, in addition to being notified.
 const DRAIN_PERIOD: Duration = Duration::from_millis(50);
 
 /// The configuration of a router.
@@ -142,7 +142,7 @@ pub struct Config {
     pub tracing: Option<Tracing>,
     /// The channel to other routers and their sessions. `None` if there are no others.
     pub elsewhere: Option<Elsewhere>,
-    /// The archive from which streams read purged binary logs. `None` on a host without a tablet, which has no store.
+    /// The archive from which purged binary logs are read for clients. `None` on a host without a tablet.
     pub archives: Option<Arc<dyn Archives>>,
 }
 
@@ -364,7 +364,7 @@ impl RouterHandle {
         }
     }
 
-    /// The handle that checks definitions for the leading coordinator.
+    /// The handle through which the leading coordinator has this router check DDL and vschemas.
     #[must_use]
     pub fn checker(&self) -> Checker {
         self.checker.clone()

@@ -36,7 +36,7 @@ const KEEPALIVE_TIME: Duration = Duration::from_secs(60);
 /// The pause after a failed accept (out of file descriptors), during which ending sessions may free some.
 const ACCEPT_RETRY_PAUSE: Duration = Duration::from_millis(100);
 
-/// The size of the side pool for sequences and table checks, per thread and server.
+/// The size of the separate connection pool for sequences and table checks, per thread and server.
 const SIDE_CONNECTIONS_MAX: usize = 4;
 
 /// Opens `count` listeners on one address, between which the kernel spreads connections.
@@ -64,7 +64,7 @@ fn listen_one(address: SocketAddr) -> io::Result<std::net::TcpListener> {
     Ok(socket.into())
 }
 
-/// Runs one thread of the router until it is stopped and its sessions have ended. The first thread gets the `checks`.
+/// Runs one router thread until it is stopped and its sessions have ended. Only the first thread serves `checks`.
 pub fn run(
     listener: std::net::TcpListener,
     shared: Arc<Shared>,
@@ -91,7 +91,7 @@ pub fn run(
 async fn follow_routing(shared: Arc<Shared>) {
     let mut changes = shared.topology.subscribe();
     let mut known = shared.topology.load();
-    // Other threads may have begun to serve before this subscription.
+    // Wake sessions once now: routing may have changed before this subscription, while other threads served.
     shared.processlist.wake_busy();
     while changes.changed().await.is_ok() {
         shared.processlist.wake_busy();
@@ -200,7 +200,7 @@ fn accept(worker: &Rc<Worker>, shared: &Arc<Shared>, stream: TcpStream, peer: So
         match end {
             End::Quit => {}
             End::Client(error) => tracing::debug!(%peer, %error, "a client's connection failed"),
-            // As a string, so that it is quoted: it can contain the name that the client sent.
+            // Log the error as a string, so that it is quoted: it can contain a name that the client sent.
             End::Refused(error) => {
                 tracing::info!(%peer, error = error.to_string(), "a session was closed")
             }

@@ -55,7 +55,7 @@ pub enum LocalStatement {
 }
 
 impl LocalStatement {
-    /// `None` for nearly every statement.
+    /// Recognizes a statement that the router answers itself. `None` for all others.
     pub fn of(analysis: &Analysis, sql: &[u8]) -> Option<Self> {
         let text = analysis.first.span.of(sql);
         Some(match analysis.plan {
@@ -134,7 +134,7 @@ fn set_variables(analysis: &Analysis, sql: &[u8], state: &State) -> Result<Varia
     if let vt_sql::Kind::Set(assignments) = &analysis.first.kind {
         variables.set(assignments, sql)?;
     }
-    // The modes other than `Multi` guarantee something about the whole transaction, so they cannot change within one.
+    // Transaction modes other than `Multi` apply to a whole transaction, so they cannot change inside one.
     let promise = |it: &Variables| {
         it.transaction_mode
             .filter(|it| *it != Mode::Several(TransactionMode::Multi))
@@ -147,7 +147,7 @@ fn set_variables(analysis: &Analysis, sql: &[u8], state: &State) -> Result<Varia
 
 fn named_database(statement: &Statement, sql: &[u8]) -> Vec<u8> {
     match &statement.kind {
-        // `USE shop:-80` is one name, and a statement after a forgotten `;` must not be silently dropped.
+        // Use all the remaining text: `shop:-80` is one name, and a statement after a missing `;` must not be ignored.
         vt_sql::Kind::Use { database: name } if name.end < statement.span.end => {
             sql[name.start..statement.span.end].to_vec()
         }

@@ -43,7 +43,7 @@ pub const LIFE_TIME_DEFAULT: Duration = Duration::from_secs(3600);
 const HOPELESS_FACTOR: u32 = 2;
 /// How often idle connections are checked for expiry.
 const SWEEP_PERIOD: Duration = Duration::from_secs(5);
-/// Long enough for another session's short statement to end.
+/// A short wait for a pooled connection, long enough for another session's short statement to end.
 const BRIEF_WAIT: Duration = Duration::from_millis(20);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -113,7 +113,7 @@ impl Pool {
         })
     }
 
-    /// The bucket for a key. Sessions cache it, so that statements need no lookup.
+    /// The list of idle connections for `key`. Sessions cache it, so that statements need no lookup.
     pub fn bucket(&self, key: &PoolKey) -> Rc<Bucket> {
         if let Some(bucket) = self.buckets.borrow().get(key) {
             return Rc::clone(bucket);
@@ -140,7 +140,7 @@ impl Pool {
         limit
     }
 
-    /// The limit of one keyspace at a server. `None`: it may use all connections.
+    /// The connection limit of one keyspace on a server. `None`: it may use all of the pool's connections.
     pub fn share(
         &self,
         snapshot: &Arc<RoutingSnapshot>,
@@ -151,8 +151,8 @@ impl Pool {
         shares.of(snapshot, server, keyspace, self.limits.connections)
     }
 
-    /// Lends a connection, not yet aligned, once the keyspace has room in its share. Both waits together have one deadline. It is
-    /// the session's own last connection, an unowned one, a new one, or the one that has been idle longest, in this order.
+    /// Lends a connection, not yet set to the session's state. Prefers the session's last one, then an unowned one, a
+    /// new one, and the longest idle. One deadline covers the waits for the keyspace's quota and for the connection.
     /// With `is_brief` it waits for `BRIEF_WAIT` at most.
     pub async fn checkout(
         &self,
@@ -294,7 +294,7 @@ impl Pool {
     /// Takes a connection back if it can be used again, else closes it.
     pub fn put_back(&self, bucket: &Rc<Bucket>, mut connection: Connection) {
         let now = Instant::now();
-        // During a transaction it may have gained a schema, which cannot be unset, or its user's rights changed.
+        // In a transaction the connection may have gained a default schema (cannot be unset), or outdated rights.
         let is_fit = connection.schema.is_some() == bucket.key.has_schema
             && connection.has_rights_of(bucket.key.login.as_ref());
         if !is_fit || !connection.is_at_boundary() || connection.is_old(self.limits.life, now) {

@@ -28,7 +28,7 @@ pub struct Rewriter<'a> {
 }
 
 impl Rewriter<'_> {
-    /// A new text may name other tables, on which the user needs its rights too.
+    /// Analyses rewritten SQL and checks the user's rights again, because it may name other tables.
     fn analyse_rewritten(&self, text: &[u8]) -> Result<Analysis, RouterError> {
         let analysis = analyse(text, &self.state.common.lex)?;
         Admission::new(self.worker, self.state).check_rights(
@@ -39,7 +39,7 @@ impl Rewriter<'_> {
         Ok(analysis)
     }
 
-    /// A cheap check whether `restate` may rewrite the statement. False for nearly every statement.
+    /// A cheap check whether the statement may need rewriting. False for nearly every statement.
     pub fn may_restate(&self, traits: Traits) -> bool {
         traits.intersects(Traits::IDENTITY | Traits::ASKS_BACK)
             || self.may_redirect()
@@ -104,7 +104,7 @@ impl Rewriter<'_> {
         Ok(text)
     }
 
-    /// A name in the text that a rule may redirect.
+    /// A name in the SQL that a routing rule may redirect, if there is one.
     pub fn suspect(&self, sql: &[u8], named: &[String]) -> Option<String> {
         if !self.may_redirect() || matches!(self.state.database(), Some(Database::Shard { .. })) {
             return None;

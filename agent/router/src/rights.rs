@@ -20,13 +20,13 @@ use vt_sql::splice::quoted_name;
 const INFORMATION_SCHEMA: &str = "information_schema";
 
 /// Name fragments of the `information_schema` tables that show other users' activity and data: PROCESSLIST, INNODB_*,
-/// COLUMN_STATISTICS, TABLESPACES_EXTENSIONS. They avoid `i`, for which MySQL accepts other letters.
+/// COLUMN_STATISTICS, TABLESPACES_EXTENSIONS. None has an `i`, which MySQL also matches to other letters.
 const OF_OTHERS: [&[u8]; 4] = [b"processl", b"nnodb_", b"column_stat", b"tablespaces_exten"];
 
 #[must_use]
 pub fn needs(statement: &Statement, sql: &[u8]) -> Needs {
     let traits = statement.traits;
-    // Some servers may run the code in the comment, or parse the text differently.
+    // Require all rights: some servers may run the code in a version comment, or parse the text differently.
     if traits.intersects(Traits::OPEN_VERSION_COMMENT | Traits::UNCLEAR) {
         return Needs::ALL;
     }
@@ -224,7 +224,7 @@ pub fn check(
 pub fn check_information(user: &User, text: &[u8]) -> Result<(), RouterError> {
     let is_of_others = |text: &[u8]| OF_OTHERS.iter().any(|it| has(text, it));
     let options = LexOptions::default();
-    // With a backslash, the session may end a string elsewhere. Under ANSI_QUOTES, only single quotes start strings.
+    // A backslash makes the ends of strings uncertain. Under ANSI_QUOTES, only single quotes start strings.
     let names_one = || {
         let parts = Lexer::new(text, &options).map(|it| it.span.of(text));
         let mut names = parts.filter(|it| !it.starts_with(b"'") && !it.starts_with(b"@"));

@@ -83,7 +83,7 @@ pub struct Session {
     recording: Recording,
     /// When the open transaction began.
     transaction_since: Option<Instant>,
-    /// Set when the command must be planned again and the client has got nothing yet: its request's packets, if any.
+    /// The request's packets (possibly empty), if the command must be planned again and nothing was sent to the client.
     unsent: Option<Vec<u8>>,
 }
 
@@ -96,7 +96,7 @@ impl Session {
         (peer, proxy): (SocketAddr, Option<SocketAddr>),
         id: u64,
     ) -> Self {
-        // Java drivers read the number as signed, and would send KILL a negative one.
+        // Keep the session id below 2^31: Java drivers read it as signed, and would send KILL a negative id.
         let listed = shared.processlist.enter(id as u32 & (u32::MAX >> 1), peer);
         let trail = shared.audit.clone().map(|it| AuditTrail::new(it, proxy));
         Self {
@@ -163,7 +163,7 @@ impl Session {
     /// Runs a command, and again if it has to be planned anew.
     async fn run_command(&mut self, incoming: &mut Incoming) -> Result<(), End> {
         self.switches.replans = 0;
-        // With a joiner, the command is one statement of a multi-statement query that is already recorded.
+        // Do not record the single statements of a multi-statement query: the whole query is already recorded.
         if self.shared.recorders.is_active() && self.client.channel.joiner.is_none() {
             self.recording.add_command(&self.state, incoming.payload());
         }
@@ -423,7 +423,7 @@ impl Session {
         }
         let rolls_back = request.ends_transaction == Some(TransactionEnd::Rollback);
         if request.ends_transaction.is_some() {
-            // The same text may begin another transaction.
+            // Restart the transaction's timer, because the same query may also begin a new transaction.
             self.transaction_since = None;
         }
         if self.transaction.is_distributed()
@@ -436,7 +436,7 @@ impl Session {
             result.map_err(|failure| explained_by_switch(&self.worker, &self.state, failure));
         if let Err(Failure::Answer(RouterError::RoutingChanged(_))) = result {
             if let Some(id) = request.execution() {
-                // An earlier attempt has replaced the client's statement id with a server's.
+                // Restore the client's statement id, which an earlier attempt replaced with a server's.
                 let _ = replace_statement_id(&mut request.wire[HEADER_LENGTH..], id);
             }
             self.unsent = Some(request.wire);

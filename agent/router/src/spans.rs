@@ -82,7 +82,6 @@ pub enum Problem {
 }
 
 impl Span {
-    /// Creates a span that begins now.
     #[must_use]
     pub fn new(own: TraceParent, parent: Option<[u8; 8]>) -> Self {
         Self {

@@ -148,14 +148,14 @@ pub enum Xa {
     None,
     /// Not yet prepared, so the transaction exists only on its connection.
     Open,
-    /// Prepared: it outlives its connection, and any connection may end it. Older servers block its own until then.
+    /// After XA PREPARE: any connection may end the transaction. Older servers block the preparing one until then.
     Prepared,
 }
 
-/// How a participant other than the first takes part in a commit that may be atomic.
+/// How a transaction's additional server connection takes part in the commit, which may use XA to be atomic.
 #[derive(Debug, Clone)]
 pub struct Joined {
-    /// Set if it is an XA branch.
+    /// The XID, if this part of the transaction is an XA branch.
     pub xid: Option<Xid>,
     /// The session or a keyspace has asked for `twopc`, so a non-atomic commit is refused.
     pub must_be_atomic: bool,
@@ -193,7 +193,7 @@ pub struct State {
     pub next_statement_id: u32,
     pub lease: Option<Lease>,
     pub place: Option<Rc<ServerPlace>>,
-    /// Like `place`, but for statements whose plan names a target: the most recently used routes.
+    /// The most recently used server routes, cached for statements whose plan names a shard.
     pub aimed: Vec<Rc<ServerPlace>>,
     /// The replica that answered the session's last replica read.
     pub replica: Option<Endpoint>,
@@ -293,8 +293,8 @@ impl State {
         self.common.lex.charset = ClientCharset::from_name(character_set.as_bytes());
     }
 
-    /// Resets the session as MySQL does: the database is kept, and the character set becomes the server's. The caller
-    /// must take the lease first. `written` is kept: client pools reset a connection between a write and its read.
+    /// Resets the session as MySQL does: keeps the database and takes the server's character set. Take the connection
+    /// out first. The GTIDs of past writes are kept, as client pools reset between a write and its read.
     pub fn reset(&mut self) {
         self.common.settings = Rc::new(Settings::new());
         self.chooses_reports = false;
@@ -386,7 +386,7 @@ impl State {
                 self.broken = None;
                 Ok(true)
             }
-            // Stay broken until a server has answered: the client may believe that the next transaction has begun.
+            // Keep the transaction marked as lost until a server answers: the client may think a new one has begun.
             Some(TransactionEnd::Rollback | TransactionEnd::RollbackAndChain) => Ok(false),
             // Nothing of the transaction remains that could be committed.
             Some(TransactionEnd::Commit) => {
@@ -490,13 +490,13 @@ impl State {
         self.is_bound() || self.pins.diagnostics || self.pins.xa == Xa::Prepared
     }
 
-    /// The numbers by which connections cache the statements that have open cursors, except the statement `but`.
+    /// The statement cache keys of the prepared statements that have open cursors, except the statement `but`.
     pub fn under_cursors(&self, but: Option<u32>) -> impl Iterator<Item = u64> + '_ {
         let others = self.pins.cursors.iter().filter(move |id| Some(**id) != but);
         others.filter_map(|id| Some(self.statements.get(id)?.content.as_ref()?.number))
     }
 
-    /// The numbers by which connections cache the prepared statements that no other session shares.
+    /// The statement cache keys of the prepared statements that no other session shares.
     #[must_use]
     pub fn own_statements(&self) -> Vec<u64> {
         let contents = self
@@ -519,7 +519,7 @@ impl State {
         }
     }
 
-    /// `None` until the client has logged in.
+    /// The logged-in user. `None` until the client has logged in.
     #[must_use]
     pub fn known_user(&self) -> Option<&Arc<Known>> {
         self.common.account.as_ref().map(|account| &account.user)

@@ -33,7 +33,7 @@ struct Shared {
     taken: watch::Sender<u64>,
     /// The highest epoch ever seen of each replica set: a primary below it is never used again.
     highest: Mutex<BTreeMap<ReplicaSetName, Epoch>>,
-    /// When tables last moved from or to each keyspace. Snapshots say so only until the move is complete.
+    /// The routing version at which tables last moved from or to each keyspace. Snapshots forget completed moves.
     table_switches: Mutex<BTreeMap<KeyspaceName, RoutingVersion>>,
     alters: alters::Alters,
 }
@@ -137,7 +137,7 @@ impl Topology {
         }
     }
 
-    /// The keyspaces from or to which tables have moved since that snapshot.
+    /// The keyspaces from or to which tables have moved since the routing snapshot `before`.
     #[must_use]
     pub fn table_switches_since(&self, before: &RoutingSnapshot) -> Vec<String> {
         let known = self

@@ -42,9 +42,9 @@ pub const ROLLBACK: &str = "ROLLBACK AND NO CHAIN NO RELEASE";
 
 #[derive(Default)]
 pub struct Transaction {
-    /// The participants other than the first, in the order in which they joined and will commit.
+    /// The transaction's connections other than the session's own, in the order in which they joined and will commit.
     others: Vec<Participant>,
-    /// The participant that answered last, unless the session's own connection did. SHOW WARNINGS and the like go there.
+    /// The index in `others` of the connection that answered last, for SHOW WARNINGS. `None`: the session's own.
     last: Option<usize>,
     /// Where the last statement was sent by its plan.
     last_target: Option<Target>,
@@ -57,7 +57,7 @@ pub struct Transaction {
     /// Counts the XA branches of the session, so that each has its own name.
     branches: u32,
     lookups: Lookups,
-    /// Lookup rows that are to be deleted after the commit.
+    /// Obsolete rows of lookup vindex tables, to be deleted after the commit.
     leftovers: Option<Box<Leftovers>>,
     /// Holds the locks of GET_LOCK() that the session took while its own connection was at another replica set.
     lock_holder: Option<Box<State>>,
@@ -152,7 +152,7 @@ impl Transaction {
             .is_below_repeatable_read(&own.common.settings, own.is_in_transaction())
     }
 
-    /// Whether statements go to the side connections of [`Lookups::Uncommitted`] now.
+    /// Whether statements now run on the separate connections that read uncommitted rows ([`Lookups::Uncommitted`]).
     #[must_use]
     pub fn reads_uncommitted(&self) -> bool {
         self.lookups == Lookups::Uncommitted
@@ -163,12 +163,12 @@ impl Transaction {
         self.is_implicit
     }
 
-    /// Returns the previous value.
+    /// Sets the new value, and returns the previous one so that the caller can restore it.
     pub fn set_implicit(&mut self, is_implicit: bool) -> bool {
         std::mem::replace(&mut self.is_implicit, is_implicit)
     }
 
-    /// Returns the previous value.
+    /// Sets the new value, and returns the previous one so that the caller can restore it.
     pub fn set_lookups(&mut self, lookups: Lookups) -> Lookups {
         std::mem::replace(&mut self.lookups, lookups)
     }
@@ -177,7 +177,7 @@ impl Transaction {
         self.leftovers.get_or_insert_default()
     }
 
-    /// After a commit: the lookup rows that can be deleted now.
+    /// Takes the obsolete lookup vindex rows that can be deleted after a commit.
     pub fn take_leftovers(&mut self, own: &State) -> Option<Box<Leftovers>> {
         if own.is_in_transaction() {
             // The committing statement began a new transaction, so the lookup rows are deleted after that one commits.
@@ -213,7 +213,7 @@ impl Transaction {
         own.end_transaction(reason);
     }
 
-    /// Rolls back everywhere. As after a deadlock, the error of the running command itself ends the transaction.
+    /// Rolls back on all servers. As after a deadlock, only the running command gets an error; later ones run.
     pub fn roll_back_with_error(&mut self, worker: &Worker, own: &mut State) {
         self.abort(worker, own, Broken::TooLong { limit_ms: 0 });
         own.broken = None;

@@ -249,7 +249,7 @@ pub struct Directory {
     limits: Arc<UserLimits>,
 }
 
-/// A user as sessions know it.
+/// A user with its password hashes and rights, as a session holds it.
 pub type Known = vt_proto::user::User;
 
 impl Directory {

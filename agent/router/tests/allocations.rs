@@ -39,7 +39,7 @@ const BESIDES_MAX: usize = 40;
 fn count(client: &mut RawClient, command: &[u8]) -> usize {
     let mut repeater = Repeater::new(client, command);
     repeater.ask(WARM_UP);
-    // A sharded table's columns are reloaded every few seconds, which may add allocations to one of the rounds.
+    // A sharded table's columns are reloaded every few seconds, which may add allocations to one measurement.
     let round = |_| {
         let region = Region::new(ALLOCATOR);
         repeater.ask(STATEMENTS);

@@ -5,11 +5,11 @@
 
 use std::{collections::BTreeSet, fmt::Display};
 
-/// An index hint for a table that has no other. It concerns only GROUP BY, so it changes no other plan.
+/// An index hint that makes a statement fail on a view. It affects only GROUP BY. The table must have no other hint.
 pub const NOT_A_VIEW: &str = "USE INDEX FOR GROUP BY ()";
 
-/// SQL that checks tables for statements without hints, such as INSERT. They cannot be replaced until the transaction
-/// ends.
+/// SQL that fails if a table is a view, for statements that take no index hints, such as INSERT. Its metadata locks
+/// keep the tables from being replaced until the transaction ends.
 pub fn hold_tables(tables: impl IntoIterator<Item = impl Display>) -> String {
     // Under LOCK TABLES, a statement may name each table only once.
     let each = tables

@@ -48,7 +48,7 @@ pub enum ChangeReason {
     Unsupported(Unsupported),
 }
 
-/// Checks all statements of a change of `schema`. As in Vitess, the INSERT of a new sequence table's row may follow it.
+/// Checks all statements of a change to `schema`. As in Vitess, a new sequence table may get its one row by INSERT.
 pub fn check_change<'a>(
     texts: impl IntoIterator<Item = &'a str>,
     schema: &str,
@@ -155,7 +155,7 @@ fn options_after(statement: &Statement, sql: &[u8], options: LexOptions) -> LexO
     };
     let mode = assignments.iter().rfind(|it| it.name == b"sql_mode");
     match mode.map(|mode| unquote(mode.value.of(sql))) {
-        // A dump uses a variable only to restore the earlier `sql_mode`.
+        // A dump sets `sql_mode` from a variable only to restore the earlier mode, so go back to the default options.
         Some(value) if value.contains(&b'@') => LexOptions::default(),
         Some(value) => options.with_sql_mode(&value),
         None => options,

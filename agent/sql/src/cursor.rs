@@ -57,8 +57,8 @@ impl<'a> Cursor<'a> {
         span.of(self.sql)
     }
 
-    /// Where the next statement begins, behind a semicolon. A version comment around it belongs to it: without the
-    /// comment's start, its end would be read as `*` and `/`, and `*/*` as the start of a comment that hides what follows.
+    /// The offset of the next statement, after a semicolon. It includes the opening `/*!` of a version comment: without
+    /// that, a closing `*/` followed by `*` would be read as `*` and `/*`, which hides the SQL after it.
     pub fn rest(&mut self) -> Option<usize> {
         let mut ahead = self.clone();
         let next = ahead.next();

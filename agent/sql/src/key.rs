@@ -55,7 +55,7 @@ pub fn redact(sql: &[u8], options: &LexOptions, length_max: usize) -> String {
         let precedes_password = token.kind == TokenKind::Word
             && (ends_with(b"identified") || ends_with(b"password"))
             && *may_have_password;
-        // The server may read the text after an unclear token as part of a string.
+        // Stop at a token that servers may lex differently: the text after it may be part of a string.
         is_cut =
             precedes_password || token.kind == TokenKind::Unclear || writer.key.len() > length_max;
         if is_cut {
@@ -69,7 +69,7 @@ pub fn redact(sql: &[u8], options: &LexOptions, length_max: usize) -> String {
 
 struct Writer<'k> {
     key: &'k mut Vec<u8>,
-    /// The offset at which this key begins. Lists before it belong to another key.
+    /// The offset in the buffer at which this key begins. Earlier bytes belong to another key and are not merged.
     start: usize,
     /// A space is needed before the next word.
     last_is_word: bool,

@@ -202,7 +202,7 @@ impl<'a> Lexer<'a> {
         }
     }
 
-    /// `0xFF` and `0b01`; `0xyz` and `0b12` are names.
+    /// Lexes a hex or bit literal such as `0xFF` or `0b01`. `None` for `0xyz` and `0b12`, which are names.
     fn prefixed_number(&self, start: usize) -> Option<(TokenKind, usize)> {
         let (kind, is_digit): (_, fn(&u8) -> bool) = match self.sql.get(start..start + 2)? {
             b"0x" => (TokenKind::Hex, u8::is_ascii_hexdigit),
@@ -216,7 +216,7 @@ impl<'a> Lexer<'a> {
         (end > start + 2 && !self.is_name(self.byte(end))).then_some((kind, end))
     }
 
-    /// Lexes a fraction. `1.5e` without an exponent is unclear: MySQL drops it, and the next byte loses its meaning.
+    /// Lexes a fraction. `1.5e` without digits is `Unclear`: MySQL drops the `e` and lexes the next byte differently.
     fn fraction(&self, dot: usize) -> (TokenKind, usize) {
         let digits_end = self.end_of(dot + 1, DIGIT);
         let end = self.exponent_end(digits_end);
@@ -283,7 +283,7 @@ impl<'a> Lexer<'a> {
             return (TokenKind::Comment, self.line_end(start));
         }
         match charset {
-            // In some of these character sets, a non-ASCII byte may be a control character.
+            // In some single-byte character sets a non-ASCII byte is a control character, so `--` may open a comment.
             ClientCharset::Latin if !byte.is_ascii() => (TokenKind::Unclear, start + 2),
             _ => (TokenKind::Symbol, start + 1),
         }

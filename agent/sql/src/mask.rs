@@ -22,7 +22,7 @@ pub fn mask(sql: &[u8], options: &LexOptions, hash: &dyn Fn(&[u8]) -> u64) -> St
             syntax_end = span.end.max(syntax_end);
         }
         match token.kind {
-            // The server may read the text after an unclear token as part of a string.
+            // Stop at a token that servers may lex differently: the text after it may be part of a string.
             TokenKind::Unclear => break,
             kind if kind.is_trivia() && masked.last().is_none_or(|it| *it == b' ') => {}
             kind if kind.is_trivia() => masked.push(b' '),

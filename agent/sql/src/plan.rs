@@ -49,7 +49,7 @@ pub enum Access {
     Read,
     /// The primary only. On a `@replica` target the server's own read-only error is the answer.
     Write,
-    /// The session's last connection, with its locks, prepared statements and diagnostics. Without one, as `Write`.
+    /// The session's last connection, which has its locks, prepared statements and warnings; else the primary.
     Affine,
 }
 

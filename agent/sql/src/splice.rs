@@ -37,7 +37,7 @@ impl Text {
         }
     }
 
-    /// Adds a branch to a union.
+    /// Appends the query `branch`, after UNION ALL unless the text is still empty.
     pub fn unite(&mut self, branch: &Text) {
         if !self.bytes.is_empty() {
             self.push(b" UNION ALL ");

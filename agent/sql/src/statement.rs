@@ -7,7 +7,7 @@ use crate::traits::Traits;
 /// One classified statement of a query, which may contain several.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Statement {
-    /// From the statement's first meaningful byte up to its `;` or the end of the text.
+    /// The statement's byte range: from its first token up to its `;` or the end of the text.
     pub span: Span,
     pub kind: Kind,
     pub traits: Traits,
@@ -129,7 +129,7 @@ pub struct Completion {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Scope {
-    /// `@name`
+    /// A user variable, `@name`.
     User,
     Session,
     /// `SET @@name = ..` of a transaction characteristic and `SET TRANSACTION ..`: the next transaction only.
@@ -146,7 +146,7 @@ pub enum Scope {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Assignment {
     pub scope: Scope,
-    /// Lower case, without quotes, `@` or scope; empty for NAMES and CHARACTER SET.
+    /// The variable's name in lower case, without quotes, `@` or scope. Empty for SET NAMES and SET CHARACTER SET.
     pub name: Vec<u8>,
     /// The expression as it was written; for NAMES the character set with its COLLATE clause.
     pub value: Span,
@@ -161,7 +161,7 @@ pub enum Show {
     Columns,
     Index,
     CreateDatabase,
-    /// SHOW CREATE of anything else
+    /// SHOW CREATE for an object type that has no variant of its own.
     Create,
     Warnings,
     Errors,
@@ -180,16 +180,16 @@ pub enum Show {
 /// `KILL [CONNECTION | QUERY] id`
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Kill {
-    /// The whole connection, not only its running statement.
+    /// Whether to kill the whole connection, and not only its running statement.
     pub connection: bool,
-    /// `None` if the id is an expression.
+    /// The connection id to kill. `None` if it is given as an expression.
     pub id: Option<u64>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Flush {
     Tables,
-    /// WITH READ LOCK and FOR EXPORT: held until UNLOCK TABLES.
+    /// FLUSH TABLES WITH READ LOCK or FOR EXPORT, whose locks are held until UNLOCK TABLES.
     TablesWithLock,
     Other,
 }

@@ -154,7 +154,7 @@ impl TokenKind {
         )
     }
 
-    /// Whether the token is a constant that a normalised key replaces.
+    /// Whether the token is a constant or placeholder, which becomes `?` in a statement's cache key.
     #[inline]
     pub fn is_literal(self) -> bool {
         matches!(

@@ -47,7 +47,7 @@ traits! {
     /// SHOW WARNINGS, SHOW ERRORS, GET DIAGNOSTICS, @@warning_count, @@error_count
     DIAGNOSTICS = 17 "diagnostics",
     IMPLICIT_COMMIT = 18 "implicit_commit",
-    /// CONNECTION_ID(): the backend's number, not the client's
+    /// CONNECTION_ID(), for which a server would return its own connection's id, not the client's
     CONNECTION_ID = 19 "connection_id",
     /// The SQL contains a `?` placeholder
     PLACEHOLDER = 20 "placeholder",
@@ -67,7 +67,7 @@ traits! {
     ASKS_FOR_LOCK = 28 "asks_for_lock",
     /// Gives a table a storage engine other than InnoDB
     OTHER_ENGINE = 29 "other_engine",
-    /// XA PREPARE: any connection may end the transaction now, on newer servers also while this one is open
+    /// XA PREPARE: afterwards any connection may end the transaction, on newer servers even while its own is open
     XA_PREPARED = 30 "xa_prepared",
     /// XA COMMIT, XA ROLLBACK
     XA_OVER = 31 "xa_over",
@@ -90,7 +90,7 @@ traits! {
 impl Traits {
     pub const NONE: Traits = Traits(0);
 
-    /// The session needs the very same backend connection from now on.
+    /// The traits that pin the session to its current server connection from now on.
     pub const PINS: Traits = Traits(
         Self::INTO_VARIABLE.0
             | Self::ASSIGNS_USER_VARIABLE.0
@@ -107,7 +107,7 @@ impl Traits {
             | Self::PROCEDURE.0,
     );
 
-    /// The statement must run on the connection that ran the one before it, or be answered from what the router kept.
+    /// The traits of a statement that needs the previous statement's connection, or results that the router saved.
     pub const DEPENDS_ON_PREVIOUS: Traits = Traits(
         Self::LAST_INSERT_ID.0 | Self::ROW_COUNT.0 | Self::FOUND_ROWS.0 | Self::DIAGNOSTICS.0,
     );
@@ -118,7 +118,7 @@ impl Traits {
     /// The statement asks how many rows the previous one read or changed.
     pub const COUNTS: Traits = Traits(Self::ROW_COUNT.0 | Self::FOUND_ROWS.0);
 
-    /// The statement asks about the previous one on its connection. Any in between, even the router's, spoils that.
+    /// The statement asks for the previous one's row counts or warnings, which any statement in between overwrites.
     pub const ASKS_BACK: Traits = Traits(Self::COUNTS.0 | Self::DIAGNOSTICS.0);
 
     /// The statement reads or assigns a user variable.

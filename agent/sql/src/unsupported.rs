@@ -80,7 +80,7 @@ unsupported! {
         "The router does not let clients acknowledge writes in place of a replica; set rpl_semi_sync_replica_enabled = OFF on your replica"),
 }
 
-/// Session variables on which the safety of replication or of routing rests.
+/// Session variables that clients may not set, because safe replication or routing depends on them.
 const PROTECTED_VARIABLES: [&[u8]; 5] = [
     b"gtid_next",
     b"gtid_next_list",

@@ -21,11 +21,11 @@ pub enum Form {
     Double,
     /// Binary strings, geometry and vectors, or any text as it is stored.
     Bytes,
-    /// In UTF-8, which is what vindexes take.
+    /// Text, converted to UTF-8, which is the input of vindexes (the sharding functions).
     Text,
     /// Text for a column in this character set. If it would not survive a round trip through UTF-8, its bytes are kept.
     TextFor(String),
-    /// Bytes or text. With `character_set_results = binary`, a server describes text as bytes, so the value must tell.
+    /// Bytes or text, decided per value: with `character_set_results = binary`, column metadata shows text as bytes.
     BytesOr(Box<Form>),
     Date,
     Time,
@@ -74,7 +74,7 @@ pub enum Inexact {
     Unreadable,
 }
 
-/// The tag bytes that begin a value. NULL is read as an empty string, as servers return NULL for too long a string.
+/// The tag bytes that begin a copied value. NULL is sent as an empty string, as a real NULL means "too long".
 const PLAIN: u8 = b'v';
 const STORED: u8 = b's';
 const BINARY: u8 = b'b';
@@ -84,7 +84,7 @@ const INEXACT: u8 = b'!';
 const UNICODE_SAFE: [&str; 4] = ["utf8mb4", "utf8mb3", "utf8", "latin1"];
 
 impl Form {
-    /// The form of a table's column, from its `DATA_TYPE` and `COLLATION_NAME` in the information schema.
+    /// How to read a table's column exactly, given its `DATA_TYPE` and `COLLATION_NAME` in `information_schema`.
     pub fn of_column(data_type: &str, collation: &str) -> Self {
         match data_type {
             "tinyint" | "smallint" | "mediumint" | "int" | "bigint" | "decimal" | "year" => {
@@ -105,7 +105,7 @@ impl Form {
         }
     }
 
-    /// The form of a column whose values are copied, without being inspected, into one of the same definition.
+    /// How to read a column whose values are copied, without being inspected, into one of the same definition.
     pub fn as_stored(data_type: &str) -> Self {
         match data_type {
             "enum" | "set" => Form::Unsigned,
@@ -139,7 +139,7 @@ impl Form {
         match self {
             Form::Number | Form::Bytes | Form::Time => tag(PLAIN, column),
             Form::Unsigned => tag(PLAIN, &format!("CAST({column} AS UNSIGNED)")),
-            // As a string, a DOUBLE is rounded to 22 characters.
+            // Read through JSON, because a DOUBLE that is converted to a string is rounded to 22 characters.
             Form::Double => tag(PLAIN, &format!("CAST(CAST({column} AS DOUBLE) AS JSON)")),
             Form::Text => tag(PLAIN, &utf8),
             Form::TextFor(charset) => format!(
@@ -154,7 +154,7 @@ impl Form {
             ),
             // The reading session has the writing session's settings, so a date that is invalid here is invalid there.
             Form::Date | Form::DateTime => unless(format!("ISNULL(CAST({utf8} AS DATETIME(6)))")),
-            // A derived table keeps only the local time, so both occurrences of a repeated clock hour are refused.
+            // Refuse times in the hour that repeats when clocks go back: a derived table keeps only the local time.
             Form::Timestamp => unless(format!(
                 "UNIX_TIMESTAMP({column} + INTERVAL 1 HOUR) - UNIX_TIMESTAMP({column} + INTERVAL 0 HOUR) > 3600"
             )),
@@ -216,8 +216,8 @@ impl Value<'_> {
         }
     }
 
-    /// The value as SQL for comparing with a column of its type. In strict mode, '0000-00-00' finds no row or fails, so
-    /// 0 is used.
+    /// The value as SQL for comparing with a column of its type. A zero date is written as 0, because in strict mode
+    /// '0000-00-00' finds no row or fails.
     pub fn key_literal(&self) -> String {
         match self {
             Value::Temporal("DATE" | "TIMESTAMP", text)
@@ -238,7 +238,7 @@ impl Value<'_> {
         }
     }
 
-    /// The value as SQL, given a variable with its [`Value::payload`] as a binary string, which can be sent in pieces.
+    /// SQL that rebuilds the value from a variable holding its [`Value::payload`], so it can be sent in pieces.
     pub fn of_variable(&self, variable: &str) -> String {
         match self {
             Value::Bytes(_) => variable.to_owned(),
@@ -249,7 +249,7 @@ impl Value<'_> {
     }
 }
 
-/// A hex string literal with a character set, or `binary`. Without one, MySQL reads it as a number in numeric contexts.
+/// A hex literal with a character set introducer. Without the introducer, MySQL may read it as a number.
 pub fn string(charset: &str, bytes: &[u8]) -> String {
     format!("_{charset} x'{}'", hex(bytes))
 }

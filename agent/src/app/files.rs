@@ -15,7 +15,7 @@ use crate::{
     mysqld::my_cnf::check_include,
 };
 
-/// Reads all these files as the agent does at startup, and reports every error.
+/// Reads the TLS, users and other files that the configuration names, as at startup, and reports every error.
 pub fn check(config: &Config) -> Result<(), ConfigErrors> {
     let mut mistakes = Vec::new();
     if let Some(files) = &config.tls {

@@ -42,7 +42,7 @@ pub(super) fn start(
     Ok(())
 }
 
-/// The router's access to the binary log archive. `None` without a tablet, because only its orders name a store.
+/// The router's access to the binary log archive. `None` without a tablet: only tablets are told the backup store.
 pub(super) fn archives(
     config: &Config,
     path: &Path,

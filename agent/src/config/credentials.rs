@@ -14,7 +14,7 @@ use super::{check_secret_permissions, read_table, section::Section};
 
 /// The longest password that CHANGE REPLICATION SOURCE TO accepts.
 const REPLICATION_PASSWORD_LENGTH_MAX: usize = 32;
-/// A placeholder for passwords that a router without a tablet does not get. Earlier releases refuse a file without it.
+/// A placeholder for the passwords that a router-only host does not need. Earlier releases require an entry.
 const UNUSED: &str = "unused";
 
 /// One account's section of the credentials file.
@@ -27,7 +27,7 @@ pub struct Password {
 }
 
 impl Password {
-    /// Derives new passwords by applying `derive` to both.
+    /// Returns new passwords, made by applying `derive` to the password in use and to the second one.
     #[must_use]
     pub fn map(&self, derive: impl Fn(&str) -> String) -> Self {
         Self {
@@ -48,7 +48,7 @@ pub struct PasswordFile {
 }
 
 impl PasswordFile {
-    /// Reads and checks the file, and names every mistake.
+    /// Reads and validates the credentials file. On failure, returns a message for every error in it.
     pub fn load(path: &Path, has_tablet: bool) -> Result<Self, Vec<String>> {
         check_secret_permissions(path)
             .map_err(|error| vec![format!("credentials_file {error}")])?;
@@ -131,7 +131,7 @@ fn checked(name: &str, text: String, is_needed: bool) -> Result<String, String> 
     Ok(text)
 }
 
-/// The passwords with which this host currently logs in. All clones see changes of the file.
+/// The passwords with which this host currently logs in. Clones of this struct all see changes to the file.
 #[derive(Clone)]
 pub struct Credentials {
     /// vt_admin@localhost: the agent's administrative connection over the unix socket.
@@ -162,12 +162,12 @@ impl Credentials {
         }
     }
 
-    /// The file as it was last read.
+    /// The contents of the credentials file as it was last read.
     pub fn file(&self) -> Arc<PasswordFile> {
         self.file.load_full()
     }
 
-    /// Applies a changed file. The caller updates `admin`, because it can ask mysqld which password it accepts.
+    /// Applies a changed credentials file. The caller updates `admin`, after asking mysqld which password works.
     pub fn take(&self, file: PasswordFile) {
         self.replication.replace(&file.replication.used);
         self.app.replace(&file.app.used);
@@ -175,7 +175,7 @@ impl Credentials {
         self.file.store(Arc::new(file));
     }
 
-    /// Notes that all accounts of mysqld have the passwords of `file`.
+    /// Records that all of mysqld's accounts now have the passwords in `file`.
     pub fn note_accepted(&self, file: &PasswordFile) {
         self.accepted.store(Arc::new(file.print()));
     }

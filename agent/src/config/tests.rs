@@ -93,7 +93,7 @@ fn a_tablet_without_a_router_can_verify_servers() {
 }
 
 #[test]
-fn the_applier_waits_five_seconds_unless_the_file_says_otherwise() {
+fn applier_wait_max_defaults_to_five_seconds_and_can_be_configured() {
     for (line, seconds) in [("", 5), ("applier_wait_max_s = 600\n", 600)] {
         let section = format!("[mysqld]\n{line}");
         let (_dir, loaded) = load_text(|dir| complete(dir).replace("[mysqld]\n", &section));
@@ -103,7 +103,7 @@ fn the_applier_waits_five_seconds_unless_the_file_says_otherwise() {
 }
 
 #[test]
-fn a_router_alone_needs_no_tablet() {
+fn a_configuration_with_a_router_and_no_tablet_is_valid() {
     let alone = |dir: &Path| {
         let text = complete(dir);
         let (head, rest) = text.split_once("[tablet]").unwrap();

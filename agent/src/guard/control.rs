@@ -1,5 +1,5 @@
-//! The guard's control socket: reads requests, passes them to the keeper, and writes the responses. It never touches
-//! mysqld itself.
+//! The guard's control socket: reads requests, passes them to the guard's event loop (the keeper), and writes the
+//! responses. It never touches mysqld itself.
 
 use std::{
     fs,
@@ -26,7 +26,7 @@ use super::{
     protocol::{LINE_LENGTH_MAX, Reply, Request, Status},
 };
 
-/// The length of the keeper's event queue. The keeper handles most events in microseconds.
+/// The capacity of the queue of the guard's event loop, which handles most events in microseconds.
 pub const EVENTS_MAX: usize = 64;
 /// The most statuses queued for one subscriber. One that falls further behind is disconnected, and subscribes again.
 pub const PUSHES_MAX: usize = 16;
@@ -37,7 +37,7 @@ const IDLE_CHECK: Duration = Duration::from_secs(1);
 /// A peer that does not read its response for this long is disconnected.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Opens the socket and serves it from threads of its own.
+/// Opens the guard's control socket, and serves it on background threads.
 pub fn listen(path: &Path, events: SyncSender<Event>) -> Result<(), GuardError> {
     if path.as_os_str().len() > SOCKET_PATH_LENGTH_MAX {
         return Err(GuardError::PathTooLong(path.to_owned()));

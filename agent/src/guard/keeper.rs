@@ -24,7 +24,7 @@ const TERMINATE_TIMEOUT: Duration = Duration::from_secs(60);
 const HANDOVER_TIMEOUT: Duration = Duration::from_secs(10);
 /// How often the guard checks whether the primary has handed over.
 const HANDOVER_LOOK: Duration = Duration::from_millis(50);
-/// How often the status is pushed during a handover, to detect lost subscribers. Without one, no handover can happen.
+/// How often the status is sent during a switchover, to detect lost subscribers. A switchover needs a subscriber.
 const HANDOVER_WORD: Duration = Duration::from_secs(1);
 /// The longest timeout for a clean shutdown that a request may specify.
 const STOP_TIMEOUT_MAX: Duration = Duration::from_secs(3600);
@@ -43,7 +43,7 @@ pub enum Event {
     Terminate,
 }
 
-/// The wait for an open primary to hand over before mysqld is stopped.
+/// The guard's wait for a writable primary to be switched over before mysqld is stopped.
 struct Handover {
     until: Instant,
     told: Instant,
@@ -108,7 +108,7 @@ impl Keeper {
         }
     }
 
-    /// For `systemctl status`, which is where an operator looks while `systemctl stop` waits.
+    /// The status text for `systemctl status`, which is where an operator looks while `systemctl stop` waits.
     fn status_line(&self) -> &'static str {
         match (&self.process, &self.handover, self.kill_at) {
             (None, ..) => "mysqld is not running; the agent starts it",
@@ -235,8 +235,8 @@ impl Keeper {
         Ok(())
     }
 
-    /// Adopts the mysqld that runs in the data directory, or else records that the last one has exited. A mysqld that
-    /// is initializing the directory is ignored: the agent runs it, and it is not an incarnation of this server.
+    /// Takes over the mysqld that runs in the data directory, or else records that the last one has exited. A mysqld
+    /// that is initializing the directory is ignored: the agent runs it, and it does not count as a server start.
     fn adopt(&mut self) -> io::Result<()> {
         let dir = &self.config.mysql_dir;
         let found = (!dir.join(INITIALISING_FILE).exists()).then(|| process::find_in(dir));
@@ -244,7 +244,7 @@ impl Keeper {
             return self.note_unseen_exit();
         };
         if self.state.process != Some(mark) {
-            // This mysqld was started between two state writes, or by another program, so it is a new incarnation.
+            // This mysqld is not in the state file (started between two writes, or by another program): count a start.
             self.note_unseen_exit()?;
             self.state.incarnation += 1;
             self.state.process = Some(mark);
@@ -289,7 +289,7 @@ impl Keeper {
         }
     }
 
-    /// Handles SIGTERM or SIGINT. An open primary may hand over first if there is a subscriber and no second signal.
+    /// Handles SIGTERM or SIGINT. On the first signal, a writable primary gets time to switch over if an agent listens.
     fn terminate(&mut self) {
         let is_first = !std::mem::replace(&mut self.ending, true);
         let is_open = Marker::PrimaryOpen.is_set(&self.config.data_dir);

@@ -25,7 +25,7 @@ pub const LOG_LENGTH_MAX: u64 = 16 << 20;
 /// replica would load all public CAs each time it connects to a source, although it accepts any certificate. That costs
 /// tens of milliseconds while a new primary waits for its first acknowledgement.
 const CA_FILE_VARIABLE: &str = "SSL_CERT_FILE";
-/// When memory runs out, the kernel is to kill mysqld before the guard, the agent and the coordinator, which report that.
+/// mysqld's lowest OOM score. The kernel must kill it before the guard, agent and coordinator, which report its exit.
 const OOM_SCORE_MIN: i32 = -500;
 /// The most processes examined when searching for mysqld by its directory. No host runs that many.
 const PROCESSES_MAX: usize = 1 << 20;
@@ -51,7 +51,7 @@ impl Process {
         let child = Command::new(&spec.program)
             .args(&spec.arguments)
             .current_dir(mysql_dir)
-            // With this set to its parent's pid, mysqld exits with code 16 after CLONE instead of refusing to restart.
+            // With MYSQLD_PARENT_PID set, mysqld exits with code 16 after CLONE instead of refusing to restart.
             .env("MYSQLD_PARENT_PID", std::process::id().to_string())
             .env(CA_FILE_VARIABLE, believed)
             .env_remove("NOTIFY_SOCKET")
@@ -131,7 +131,7 @@ fn open(pid: u32) -> io::Result<OwnedFd> {
 
 fn signal(descriptor: &OwnedFd, signal: Signal) -> io::Result<()> {
     match pidfd_send_signal(descriptor, signal) {
-        // The process has exited already, which is the purpose of the signal.
+        // The process has already exited, so the signal is not needed.
         Err(rustix::io::Errno::SRCH) => Ok(()),
         result => Ok(result?),
     }

@@ -50,7 +50,7 @@ pub struct Status {
     /// How many times mysqld was started.
     pub incarnation: u64,
     pub server: Server,
-    /// The latest exit of mysqld. If mysqld is down, this is the exit of the current incarnation.
+    /// The latest exit of mysqld. If mysqld is down, this is how its most recent run ended.
     pub last_exit: Option<Exit>,
     /// The guard was asked to stop, and is waiting for this primary to switch over first.
     #[serde(default)]
@@ -109,7 +109,7 @@ impl Exit {
         }
     }
 
-    /// The exit of a process that was not our child.
+    /// The exit of a process that was not this guard's child, so that its exit code is unknown.
     pub fn unknown(incarnation: u64) -> Self {
         let how = "exited with unknown status, because an earlier guard had started it".to_owned();
         Self {

@@ -16,7 +16,7 @@ use super::{
 pub struct State {
     /// Incremented before each start, so that no two runs of mysqld get the same number.
     pub incarnation: u64,
-    /// The mysqld of this incarnation, once it was started.
+    /// The mysqld process of the current run, once it has been started.
     pub process: Option<ProcessMark>,
     pub spec: Option<StartSpec>,
     pub last_exit: Option<Exit>,

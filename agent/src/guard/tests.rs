@@ -41,7 +41,7 @@ fn guard_process() {
 
 /// Starts a guard for `directory` in a separate process.
 pub fn start_guard_process(directory: &Path) -> Child {
-    // The guard's main thread must block these signals. Here the test harness owns it, so the mask is inherited.
+    // The guard's main thread must block these signals. That is the test harness's thread, so it must inherit the mask.
     let signals = super::termination_signals();
     let before = signals
         .thread_swap_mask(signal::SigmaskHow::SIG_BLOCK)
@@ -319,7 +319,7 @@ fn a_stopping_guard_sends_mysqld_sigterm_but_sigkill_to_an_open_primary() {
     }
 }
 
-/// What happens next after a primary's guard is asked to stop while it has a subscriber.
+/// What the test does after it has sent SIGTERM to the guard of a primary, while an agent is subscribed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Then {
     HandsOver,

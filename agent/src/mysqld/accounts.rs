@@ -49,8 +49,8 @@ pub struct PasswordError(pub &'static str);
 const DATA_RIGHTS: &str = "SELECT, INSERT, UPDATE, DELETE, CREATE, DROP, REFERENCES, INDEX, ALTER, \
     CREATE TEMPORARY TABLES, LOCK TABLES, EXECUTE, CREATE VIEW, SHOW VIEW, CREATE ROUTINE, ALTER ROUTINE, EVENT, TRIGGER";
 
-/// The agent's privileges: the data rights for schema changes and the term row; PROCESS and REPLICATION CLIENT for
-/// monitoring; `REPLICATION_SLAVE_ADMIN` for `STOP/CHANGE/START REPLICA`; `SYSTEM_VARIABLES_ADMIN` for
+/// The agent's privileges: `DATA_RIGHTS` for schema changes and each epoch's first row; PROCESS and REPLICATION CLIENT
+/// for monitoring; `REPLICATION_SLAVE_ADMIN` for `STOP/CHANGE/START REPLICA`; `SYSTEM_VARIABLES_ADMIN` for
 /// `super_read_only`, `offline_mode` and semi-sync; `CONNECTION_ADMIN` to kill sessions and to write while clients
 /// cannot; `SYSTEM_USER` to kill operators' sessions; RELOAD and `BINLOG_ADMIN` to reset and purge logs; `CLONE_ADMIN`
 /// to receive a clone; CREATE USER for the accounts of tablets and users; `XA_RECOVER_ADMIN` to end prepared
@@ -59,8 +59,8 @@ const ADMIN_RIGHTS: &str = "PROCESS, RELOAD, REPLICATION CLIENT, SHOW DATABASES,
     REPLICATION_SLAVE_ADMIN, SYSTEM_VARIABLES_ADMIN, SESSION_VARIABLES_ADMIN, CONNECTION_ADMIN, SYSTEM_USER, \
     BINLOG_ADMIN, CLONE_ADMIN, BACKUP_ADMIN, XA_RECOVER_ADMIN, CREATE USER";
 
-/// A replica's privileges. Without `CONNECTION_ADMIN`, `offline_mode` would disconnect it, and an acker could not
-/// connect while commits that wait for its acknowledgement hold all connections.
+/// A replica's privileges. Without `CONNECTION_ADMIN`, `offline_mode` would disconnect it, and a semi-sync replica
+/// could not connect while commits that wait for its acknowledgement use up all connections.
 pub(crate) const REPLICATION_RIGHTS: &str = "REPLICATION SLAVE, CONNECTION_ADMIN";
 /// The privileges for cloning from this server, even while it is in `offline_mode`.
 const CLONE_RIGHTS: &str = "BACKUP_ADMIN, CONNECTION_ADMIN";

@@ -13,7 +13,7 @@ use tokio::time::timeout;
 
 use super::ADMIN_USER;
 
-/// A login over the unix socket takes a millisecond, unless an account statement holds the lock on accounts.
+/// The login timeout. A login over the unix socket takes 1 ms, unless an account statement holds the accounts lock.
 pub const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 /// The timeout for statements that only read from memory.
 pub const QUERY_TIMEOUT: Duration = Duration::from_secs(1);
@@ -140,7 +140,7 @@ impl AdminConn {
         })
     }
 
-    /// The rows of a query, as tuples of the caller's choice.
+    /// Runs a query and converts each of its rows to `T`.
     pub async fn rows<T: FromRow + Send + 'static>(
         &mut self,
         query: &str,
@@ -252,7 +252,7 @@ fn late(what: String, limit: Duration) -> AdminError {
     }
 }
 
-/// Enough of a statement to recognise it in a log.
+/// Truncates a statement to a length that is enough to recognise it in a log.
 fn shortened(statement: &str) -> String {
     const LENGTH_MAX: usize = 120;
     statement.chars().take(LENGTH_MAX).collect()

@@ -26,7 +26,7 @@ const NO_PASSWORD: &str = "$A$005$THISISACOMBINATIONOFINVALIDSALTANDPASSWORDTHAT
 /// The statements for the first start on the cloned data. The last one shuts the server down.
 fn cleaning(follow: &Follow) -> String {
     [
-        // Removes, for example, a password policy that our passwords fail. Our plugins are loaded by my.cnf.
+        // Remove cloned components, e.g. a password policy that rejects our passwords. my.cnf loads our plugins.
         "DELETE FROM mysql.component".to_owned(),
         "DELETE FROM mysql.plugin".to_owned(),
         "RESET REPLICA ALL".to_owned(),
@@ -49,7 +49,7 @@ fn cleaning(follow: &Follow) -> String {
 }
 
 impl Init<'_> {
-    /// The parent directory of the clone. mysqld may lack permission to create one next to its data directory.
+    /// The directory in which CLONE creates its copy. mysqld may lack permission to create one next to its data.
     fn yard(&self) -> PathBuf {
         self.settings.layout.mysql_dir.with_added_extension("copy")
     }

@@ -11,7 +11,7 @@ use tokio::{process::Command, time::timeout};
 
 use super::version::{Version, VersionError};
 
-/// `mysqld --version` takes milliseconds. The timeout keeps a stalled disk from hanging the agent's start.
+/// The timeout of `mysqld --version`, which takes milliseconds. It keeps a stalled disk from hanging the agent's start.
 const VERSION_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// The programs of one MySQL installation.

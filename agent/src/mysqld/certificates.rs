@@ -13,7 +13,7 @@ use vt_tls::live::Live;
 use super::admin_conn::{AdminConn, AdminError};
 use crate::config::Secret;
 
-/// A failed reload is retried: an account statement may block the login, or mismatched files may be fixed.
+/// The pause before a failed TLS reload is retried. The login may have been blocked, or the files may get fixed.
 const RETRY_PAUSE: Duration = Duration::from_secs(30);
 /// The timeout of the TLS reload, which only reads two small files.
 const RELOAD_LIMIT: Duration = Duration::from_secs(5);

@@ -21,7 +21,7 @@ use super::{
 const PROGRESS_PAUSE: Duration = Duration::from_millis(500);
 /// The interval between two progress messages in the log.
 const TOLD_PAUSE: Duration = Duration::from_secs(10);
-/// A clone without visible progress for this long is aborted. Dropping old data and syncing new data show none.
+/// A clone without visible progress for this long is aborted. Long, because dropping and syncing data show no progress.
 pub const STALLED_LIMIT: Duration = Duration::from_secs(3_600);
 /// The timeout of the CLONE statement: longer than any clone that makes progress.
 const STATEMENT_LIMIT: Duration = Duration::from_secs(30 * 24 * 3_600);
@@ -38,7 +38,7 @@ const CONNECTION_LOST_CODES: [u16; 2] = [2006, 2013];
 /// How a clone ended.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Cloned {
-    /// The data is cloned and mysqld is exiting. The guard restarts it, or the agent if the guard had adopted it.
+    /// The data is cloned and mysqld is exiting. The guard restarts it; the agent does if it is not the guard's child.
     Restarting,
 }
 
@@ -75,8 +75,8 @@ struct Progress {
 
 /// Replaces our data with the donor's. Takes a local connection, one to the donor, and a login for progress checks.
 ///
-/// The clone fails if the donor's mysqld exits. CLONE would reconnect, and if another server is cloning the restarted
-/// donor at that moment, it mistakes that clone, which has the same id, for its own and hangs (MySQL 9.7.4).
+/// The clone is failed if the donor's mysqld exits. Otherwise CLONE would reconnect, and could hang by mistaking
+/// another server's clone of the restarted donor, which has the same id, for its own (MySQL 9.7.4).
 pub async fn clone_from(
     (mut conn, donors): (AdminConn, Conn),
     login: (&Path, &str),
@@ -195,7 +195,7 @@ async fn stall((socket, admin): (&Path, &str), limit: Duration) {
     }
 }
 
-/// Pings the donor until the clone is over, then once more. It uses one connection, so a restart is an error.
+/// Pings the donor until the clone is over, then once more. It never reconnects, so a donor restart is an error.
 async fn outlive(mut donors: Conn, is_over: &AtomicBool) -> Result<(), mysql_async::Error> {
     loop {
         let is_last = is_over.load(Ordering::Relaxed);

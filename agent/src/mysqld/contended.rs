@@ -11,7 +11,7 @@ const APPLIERS: &str = "('thread/sql/replica_sql', 'thread/sql/replica_worker')"
 /// The row limit: far more than the locks that all connections hold on a few tables.
 const LOCKS_MAX: usize = 20_000;
 
-/// Object, mode, granted and event; then the session: id, user, applier, client, idle, and seconds in that state.
+/// A lock's object, mode, granted flag and event id; then its session's id, user, applier/client/idle flags and time.
 type LockRow = (
     String,
     String,
@@ -48,10 +48,10 @@ pub async fn metadata_locks(conn: &mut AdminConn) -> Result<Vec<Lock>, AdminErro
     locks(conn, &query).await
 }
 
-/// The row locks that the applier waits for: a read-only server allows FOR SHARE and SERIALIZABLE.
+/// Lists the row locks that the applier waits for. Even on a read-only server, FOR SHARE and SERIALIZABLE take them.
 ///
-/// It avoids `innodb_trx`, which is not refreshed as long as somebody reads it more than ten times a second. Without the hint, a server
-/// may read `data_lock_waits` again for each pair of threads, which took 0.2 s on an idle replica.
+/// It avoids `innodb_trx`, which is not refreshed while it is read more than ten times a second. Without the hint,
+/// MySQL may reread `data_lock_waits` for each pair of threads, which took 0.2 s on an idle replica.
 pub async fn applier_row_locks(conn: &mut AdminConn) -> Result<Vec<Lock>, AdminError> {
     let session = session_columns();
     let query = format!(

@@ -113,7 +113,7 @@ mod tests {
                 fs::write(layout.mysql_dir.join(&name), content).unwrap();
                 index.push_str(&format!("./{name}\n"));
             }
-            // The second name is left by a server that was killed while replacing its index.
+            // mysqld leaves `binlog.index_crash_safe` if it is killed while replacing its index.
             let names = ["binlog.index", "binlog.index_crash_safe"];
             let name = names[contents.len() % names.len()];
             fs::write(layout.mysql_dir.join(name), index).unwrap();

@@ -24,7 +24,7 @@ use super::{
 };
 use crate::guard::{INITIALISING_FILE, process, remove_durably, write_durably};
 
-/// A slow disk takes minutes to write the 200 MiB of a fresh data directory; longer is a fault.
+/// The timeout for initialising a data directory. A slow disk takes minutes to write its 200 MiB.
 pub(super) const INITIALISE_TIMEOUT: Duration = Duration::from_secs(600);
 /// The timeout of the first start, which creates the accounts and writes little.
 const ACCOUNTS_TIMEOUT: Duration = Duration::from_secs(300);
@@ -81,7 +81,7 @@ pub struct Init<'a> {
     pub passwords: &'a Passwords,
     /// The tablet's alias, such as `zone1-100`. A directory that belongs to another tablet is refused.
     pub owner: &'a str,
-    /// The location of the template that this host's tablets share. If `None`, each initialises its own data.
+    /// Where this host's shared, pre-initialised data directory is kept. If `None`, each tablet initialises its own.
     pub template: Option<&'a Path>,
 }
 
@@ -146,7 +146,7 @@ impl Init<'_> {
         Ok(Prepared::Made)
     }
 
-    /// Fills the data directory from this host's template, or else initialises it from scratch.
+    /// Fills the data directory by copying this host's pre-initialised one, or else initialises it from scratch.
     async fn fill(&self) -> Result<(), InitError> {
         if let Some(dir) = self.template {
             match self.copy_template(dir).await {
@@ -160,7 +160,7 @@ impl Init<'_> {
         self.initialise().await
     }
 
-    /// Prepares a complete data directory for a start. A killed agent may have left the marker behind.
+    /// Prepares a complete data directory for a start, and removes any initialisation marker that a killed agent left.
     fn make_ready(&self) -> Result<(), InitError> {
         let marker = self.marker();
         remove_durably(&marker).map_err(InitError::io("cannot remove", &marker))?;

@@ -9,9 +9,9 @@ use vt_agent_core::locks::conflicts;
 
 use super::admin_conn::{AdminConn, AdminError};
 
-/// Waits for row locks, then for metadata locks and `GET_LOCK`. It avoids `data_locks`, because reading that stalls a
-/// busy server. It joins on transactions, because the lock on a new row is listed under the thread that waits for it.
-/// Every two sessions in the queue for one row form a pair, hence the limits.
+/// Selects waits for row locks, then for metadata locks and `GET_LOCK`. It avoids `data_locks`, because reading that
+/// stalls a busy server. It joins on transactions, because the lock on a new row is listed under the waiting thread.
+/// The LIMITs are needed because a queue for one row yields a result row for every pair of its sessions.
 const QUERY: &str = "(SELECT /*+ MAX_EXECUTION_TIME(400) */ waiter.trx_mysql_thread_id, holder.trx_mysql_thread_id \
     FROM performance_schema.data_lock_waits \
     JOIN information_schema.innodb_trx waiter ON waiter.trx_id = requesting_engine_transaction_id \
@@ -55,7 +55,7 @@ const YIELDS_TO: [(&str, &[&str]); 11] = [
 
 const PAIRS_MAX: usize = 500;
 
-/// Pairs of a connection that waits, and one that holds the lock or is before it in the queue.
+/// Returns (waiter, blocker) pairs of connection ids. The blocker holds the lock, or is ahead in its queue.
 pub async fn find(socket: &Path, password: &str) -> Result<Vec<(u64, u64)>, AdminError> {
     let mut conn = AdminConn::connect(socket, password).await?;
     let query = QUERY.replace('?', &blocking_modes().join(", "));
@@ -77,8 +77,8 @@ fn blocking_modes() -> Vec<String> {
     rows
 }
 
-/// Drops the pair (A, B) if B waits only for connections that A also waits for. This hides no cycle, and saves the
-/// leader from following every pair of a long queue on its Raft thread.
+/// Drops the (waiter, blocker) pair (A, B) if B waits only for connections that A also waits for. This hides no
+/// deadlock, and saves the leading coordinator from following every pair of a long queue on its Raft thread.
 fn shortened(mut pairs: Vec<(u64, u64)>) -> Vec<(u64, u64)> {
     let mut holders = BTreeMap::<u64, BTreeSet<u64>>::new();
     for (waiter, holder) in &pairs {

@@ -23,7 +23,7 @@ use super::rewind::{METADATA_FILE, READABLE_FILE};
 
 /// The interval between scans. They only have to notice files that an operator removes.
 const PERIOD: Duration = Duration::from_secs(1);
-/// The most entries per report (five a second). A host rarely loses its primary, and the newest matter most.
+/// The most sets of lost transactions in one report. Reports are frequent, and the newest sets matter most.
 const LOST_MAX: usize = 16;
 /// The size limit of a metadata file, which normally has a few hundred bytes.
 const METADATA_BYTES_MAX: u64 = 16 << 10;

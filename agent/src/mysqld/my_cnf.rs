@@ -24,8 +24,8 @@ const SEMI_SYNC_TIMEOUT_MS: u64 = 1_000_000_000_000_000_000;
 const BINLOG_EXPIRE_S: &str = "604800";
 /// mysqld's `max_connections`, unless the include file sets it.
 const CONNECTIONS_MAX: &str = "512";
-/// At most this many connections are kept beyond one account's limit. Commits that wait for an acknowledgement may hold
-/// all connections of the routers' account, and the acknowledging replica must still be able to connect.
+/// The most connections reserved for other accounts when one account is at its limit. Commits that wait for a semi-sync
+/// acknowledgement may use all of the routers' connections, and the replica must still be able to connect.
 const CONNECTIONS_KEPT_MAX: u32 = 32;
 
 /// The mysqld settings that differ between tablets.
@@ -33,7 +33,7 @@ const CONNECTIONS_KEPT_MAX: u32 = 32;
 pub struct Settings {
     pub layout: Layout,
     pub version: Version,
-    /// Derived from the alias, so unique in the cluster.
+    /// MySQL's `server_id`. It is derived from the tablet's alias, so it is unique in the cluster.
     pub server_id: u32,
     /// The address at which other hosts reach this one.
     pub host: String,
@@ -138,11 +138,11 @@ impl Settings {
                 "ARCHIVE,BLACKHOLE,CSV,FEDERATED,MRG_MYISAM",
             ),
             ("innodb_log_buffer_size", "16M"),
-            // The cache is divided among its instances, and one connection uses one. A join over 16 shards opens dozens of tables at once.
+            // A connection uses only one of the cache's instances, and a join over 16 shards opens dozens of tables.
             ("table_open_cache", "2000"),
             ("table_open_cache_instances", "4"),
             ("table_definition_cache", "1000"),
-            // Replication's state is read from the performance schema; its histories are large and not needed.
+            // The performance schema is needed for replication status, but its large history tables are not.
             ("performance_schema_digests_size", "500"),
             ("performance_schema_error_size", "64"),
             (
@@ -168,7 +168,7 @@ impl Settings {
             defaults.push(("loose_innodb_native_foreign_keys", "ON".to_owned()));
         }
         if self.version.has_redo_log_capacity() {
-            // The redo log starts small, because it is only written and copied until the next start enlarges it.
+            // Initialise with a small redo log, which is quicker to write and copy. The next start enlarges it.
             let capacity = match purpose {
                 Purpose::Initialise => "8M",
                 Purpose::Run => "128M",
@@ -200,8 +200,8 @@ impl Settings {
             owned.push(("user", user.clone()));
         }
         owned.extend(FIXED.iter().map(|(key, value)| (*key, (*value).to_owned())));
-        // Any account may change its own password, and the routers' clients share one whose password they do not know.
-        // Older include files that set this differently are overridden, not rejected.
+        // Keeps clients from changing the password of the routers' shared account, since they do not know the current
+        // one. Older include files that set this differently are overridden, not rejected.
         owned.push(("password_require_current", "ON".into()));
         if self.version.has_parallel_type_setting() {
             owned.push(("replica_parallel_type", "LOGICAL_CLOCK".into()));
@@ -282,7 +282,7 @@ const FIXED: &[(&str, &str)] = &[
     ("log_replica_updates", "ON"),
     ("gtid_mode", "ON"),
     ("enforce_gtid_consistency", "ON"),
-    // Truncating a former primary's tail is safe only if each commit reaches the binary log before the engine.
+    // Truncating unacknowledged transactions is safe only if each commit reaches the binary log before InnoDB.
     ("sync_binlog", "1"),
     ("innodb_flush_log_at_trx_commit", "1"),
     ("binlog_error_action", "ABORT_SERVER"),
@@ -306,7 +306,7 @@ const FIXED: &[(&str, &str)] = &[
     ("local_infile", "ON"),
     // The router's account has rights on every schema but the internal ones.
     ("partial_revokes", "ON"),
-    // Row-based logging makes functions and triggers safe without this check, which wants SUPER.
+    // Skips the check that requires SUPER to create functions and triggers. Row-based logging makes them safe.
     ("log_bin_trust_function_creators", "ON"),
     ("performance_schema", "ON"),
 ];
@@ -316,7 +316,7 @@ const PLUGINS: &[(&str, &str)] = &[
     ("plugin_load_add", "semisync_replica.so"),
     ("plugin_load_add", "mysql_clone.so"),
     ("plugin_load_add", "auth_socket.so"),
-    // Both stay off until the agent has applied the relay log and knows which replicas may acknowledge.
+    // Semi-sync stays off until the agent has applied the relay log and knows which replicas may acknowledge.
     ("rpl_semi_sync_source_enabled", "OFF"),
     ("rpl_semi_sync_replica_enabled", "OFF"),
     ("rpl_semi_sync_source_wait_no_replica", "ON"),

@@ -128,8 +128,8 @@ impl Follower {
         }
     }
 
-    /// Picks whichever admin password mysqld accepts, because only the agent can change it: this host may have missed a
-    /// step, or have cloned its data from a host that is a step ahead.
+    /// Picks whichever of the two admin passwords mysqld accepts. This host may have missed a step of a password
+    /// change, or have cloned its data from a host that is a step ahead, and only the agent can correct the account.
     async fn choose_admin(&self) {
         let (admin, file) = (&self.credentials.admin, self.credentials.file());
         let Password { used, second } = &file.admin;
@@ -147,8 +147,8 @@ impl Follower {
     }
 }
 
-/// Whether the next step of a password change must wait for this host. It rereads the file, so that the answer never
-/// refers to the previous step.
+/// Whether the next step of a password change must wait for this host. It rereads the credentials file, so that the
+/// answer never refers to the previous step.
 pub fn are_pending(config: &Config) -> bool {
     let credentials = &config.credentials;
     let file = credentials.file();

@@ -11,7 +11,7 @@ use super::{
 };
 use crate::config::Credentials;
 
-/// The timeout of XA COMMIT or ROLLBACK, which awaits an acknowledgement. The coordinator's is a little longer.
+/// The timeout of XA COMMIT or ROLLBACK, which waits for a semi-sync ack. The coordinator waits a little longer.
 const END_LIMIT: Duration = Duration::from_secs(6);
 const LOGIN_LIMIT: Duration = Duration::from_secs(1);
 
@@ -41,8 +41,8 @@ pub enum EndError {
     Admin(#[from] AdminError),
 }
 
-/// Commits or rolls back `xid`, given as SQL. It uses the routers' account: a read-only server still accepts XA COMMIT,
-/// so a demotion locks that account out if anything is prepared, and nothing commits afterwards.
+/// Commits or rolls back `xid`, given as SQL. A read-only server still accepts XA COMMIT, so this uses the routers'
+/// account: a demotion locks that account out if anything is prepared, so nothing can commit afterwards.
 pub async fn end(
     socket: &Path,
     credentials: &Credentials,

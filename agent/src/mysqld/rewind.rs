@@ -22,16 +22,16 @@ use crate::guard::{process, remove_durably, sync_parent, write_durably};
 
 pub mod binlog_files;
 
-/// The contents of the metadata file next to a saved tail.
+/// The name of the metadata file that is saved with the truncated transactions.
 pub const METADATA_FILE: &str = "metadata.json";
-/// The file with the tail's rows as pseudo-SQL, if they could be decoded.
+/// The file with the rows of the truncated transactions as pseudo-SQL, if they could be decoded.
 pub const READABLE_FILE: &str = "tail.txt";
-/// The binary copy of the tail, which is always saved.
+/// The file with the binary copy of the truncated transactions, which is always saved.
 pub const TAIL_FILE: &str = "tail.binlog";
-/// The longest that the truncation waits for the tail to be decoded into readable text.
+/// The timeout for decoding the truncated transactions into readable text.
 const DUMP_TIMEOUT: Duration = Duration::from_secs(60);
-/// A larger tail is not decoded before mysqld starts: the text needs several times as much disk space, and can be
-/// generated later from the binary copy.
+/// Truncated transactions larger than this are not decoded before mysqld starts: the text needs several times as much
+/// disk space, and can be generated later from the binary copy.
 const DUMP_TAIL_BYTES_MAX: u64 = 256 << 20;
 
 /// The result of truncating a former primary's binary log.
@@ -39,7 +39,7 @@ const DUMP_TAIL_BYTES_MAX: u64 = 256 << 20;
 pub enum Rewind {
     /// The binary log has no lost transactions.
     Nothing,
-    /// The tail was truncated, and the server gets a new uuid. After the start, `gtid_executed` must not contain it.
+    /// The transactions were truncated, and the server gets a new uuid. They must not reappear in `gtid_executed`.
     Cut(LostTail),
     /// The lost transactions cannot be removed by truncation. The binary log was not modified.
     NeedsClone { why: String },
@@ -53,7 +53,7 @@ pub struct LostTail {
     pub directory: PathBuf,
 }
 
-/// Why the tail could not be found or truncated.
+/// Why the unacknowledged end of the binary log could not be found or truncated.
 #[derive(Debug, thiserror::Error)]
 pub enum RewindError {
     #[error("mysqld is running in {}, so its binary log cannot be truncated", .0.display())]
@@ -83,7 +83,7 @@ struct UnderWay {
     directory: PathBuf,
 }
 
-/// The contents of the metadata file next to a saved tail.
+/// The contents of the metadata file that is saved with the truncated transactions.
 #[derive(Serialize)]
 struct Metadata<'a> {
     epoch: u64,
@@ -145,7 +145,7 @@ struct Cut {
 }
 
 impl Cut {
-    /// Finds the tail and keeps a copy of it.
+    /// Finds the unacknowledged transactions at the end of the binary log, and saves a copy of them.
     fn save_tail(&self) -> Result<TailSearch, RewindError> {
         let dir = &self.layout.mysql_dir;
         if process::find_in(dir).is_some() {
@@ -182,7 +182,7 @@ impl Cut {
         Ok(TailSearch::Saved(tail, directory))
     }
 
-    /// Saves a copy of the tail, and returns the directory that holds it.
+    /// Saves a copy of the transactions that are to be truncated, and returns the directory that holds it.
     fn keep(&self, tail: &Tail) -> Result<PathBuf, RewindError> {
         let name = format!("{}-{}", self.epoch, tail.server_uuid);
         let directory = self.layout.lost_dir().join(name);
@@ -284,7 +284,7 @@ fn identity(mysql_dir: &Path) -> PathBuf {
     mysql_dir.join("auto.cnf")
 }
 
-/// Removes the `note_start` record before a clone, which renumbers the binary logs and is started by the guard.
+/// Forgets which binary log was newest at the last start. A clone renumbers the logs, and the guard restarts mysqld.
 pub fn forget_start(layout: &Layout) -> io::Result<()> {
     remove_durably(&start_note(layout))
 }
@@ -316,8 +316,8 @@ pub fn server_uuid(mysql_dir: &Path) -> Result<Option<String>, RewindError> {
     }
 }
 
-/// Decodes the tail's rows for the operator, completely or not at all. If `mysqlbinlog` is missing or fails, only the
-/// binary copy remains.
+/// Decodes the rows of the truncated transactions for the operator, completely or not at all. If `mysqlbinlog` is
+/// missing or fails, only the binary copy remains.
 async fn dump_readable(binaries: &Binaries, directory: &Path, length_bytes: u64) {
     let Some(program) = binaries.beside("mysqlbinlog") else {
         return;

@@ -30,7 +30,7 @@ const SAFE: &[(&str, &[&str])] = &[
     ("tc_heuristic_recover", &["OFF"]),
     ("master_info_repository", &["TABLE"]),
     ("relay_log_info_repository", &["TABLE"]),
-    // Without it, a snapshot would match no position in the binary log.
+    // With OFF, a consistent snapshot would match no position in the binary log.
     ("binlog_order_commits", &["ON"]),
     // With other values, copies would lack changes, a column or all rows.
     ("log_bin_use_v1_row_events", &["OFF"]),
@@ -101,7 +101,7 @@ pub fn corrections(include: &str) -> Vec<(&'static str, &'static str)> {
     found
 }
 
-/// A setting that keeps a part of InnoDB's data outside the data directory, which is all that a restore replaces.
+/// Returns a setting, if any, that puts InnoDB files outside the data directory, where a restore cannot replace them.
 pub fn outside_data_directory(include: &str, data: &Path) -> Option<String> {
     const FOLDERS: [&str; 3] = [
         "innodb_data_home_dir",
@@ -113,7 +113,7 @@ pub fn outside_data_directory(include: &str, data: &Path) -> Option<String> {
     entries(include).find(is_outside).map(|it| it.0)
 }
 
-/// Reads these settings from the running mysqld, which an earlier release of Vitrail may have started.
+/// Reads the safety-related settings from the running mysqld, which an earlier release of Vitrail may have started.
 pub async fn find(
     socket: &Path,
     password: &str,

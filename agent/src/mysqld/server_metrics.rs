@@ -23,9 +23,9 @@ use super::{
 };
 use crate::config::Secret;
 
-/// Anybody may scrape, so mysqld is queried at most once in this interval.
+/// How long mysqld's metrics are cached. Anybody may scrape them, so this limits the queries to mysqld.
 const FRESH: Duration = Duration::from_secs(1);
-/// The timeout for reading these metrics. The agent's other metrics matter most when mysqld hangs.
+/// The timeout for reading mysqld's metrics, so that a hanging mysqld does not hold up the agent's own metrics.
 const LIMIT: Duration = Duration::from_secs(1);
 
 const PREPARED: &str = "Prepared";
@@ -71,7 +71,7 @@ const FIGURES: &[(&str, MetricType, &str, &str)] = &[
     (DISK_SIZE, Gauge, "disk_size_bytes", "Size of the disk of the data directory"),
 ];
 
-/// By their names in lower case.
+/// The values of mysqld's variables, by lower-case name.
 type Values = BTreeMap<String, f64>;
 
 #[derive(Default)]

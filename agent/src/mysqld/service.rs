@@ -131,7 +131,7 @@ impl Service {
         self.ask(&Request::Start(spec)).await
     }
 
-    /// Kills mysqld; its exit arrives as a status.
+    /// Kills mysqld. The guard reports the exit in a later status.
     pub async fn kill(&self) -> Result<Status, ServiceError> {
         self.ask(&Request::Kill).await
     }

@@ -88,12 +88,12 @@ impl Staged {
         )
     }
 
-    /// The facts of the restore, if its data is complete and still staged.
+    /// The restore's GTID set and table and row counts, if its data is complete and not yet installed.
     pub fn sealed(&self) -> Option<RestoreFacts> {
         self.facts_in(&self.dir())
     }
 
-    /// The facts of the restore, if its data has already become the tablet's data directory.
+    /// The restore's GTID set and table and row counts, if its data is already the tablet's data directory.
     pub fn installed(&self) -> Option<RestoreFacts> {
         self.facts_in(&self.live)
     }
@@ -107,13 +107,13 @@ impl Staged {
         wire::RestoreFacts::decode(&bytes[..]).ok()?.try_into().ok()
     }
 
-    /// Renames the tablet's directory. mysqld must be down.
+    /// Moves the tablet's current data directory aside by renaming it. mysqld must be down.
     pub fn set_aside(&self) -> io::Result<()> {
         if !self.live.try_exists()? {
             return Ok(());
         }
         let mut aside = beside(&self.live, &format!("before-{}", self.id));
-        // An agent that died between the renames may have made an empty directory since.
+        // The name may be taken: after a crash between the two renames, the agent may have made a new data directory.
         while aside.try_exists()? {
             aside = beside(&aside, "again");
         }

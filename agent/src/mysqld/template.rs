@@ -25,7 +25,7 @@ use super::{
 };
 use crate::guard::sync_parent;
 
-/// The interval between checks whether another tablet has finished creating the template.
+/// The interval between checks whether another tablet has finished creating the shared template data directory.
 const PAUSE: Duration = Duration::from_millis(50);
 
 impl Init<'_> {
@@ -54,7 +54,7 @@ impl Init<'_> {
         }
     }
 
-    /// The name combines the MySQL version and a hash of the include file, which may set the page size, for example.
+    /// The template directory's name: the MySQL version and a hash of the include file, which may set the page size.
     fn template_name(&self) -> Result<String, InitError> {
         let own = match &self.settings.include {
             Some(path) => fs::read(path).map_err(InitError::io("cannot read", path))?,

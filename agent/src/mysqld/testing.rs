@@ -42,7 +42,7 @@ pub struct TestTablet {
     pub settings: Settings,
     pub binaries: Binaries,
     pub passwords: Passwords,
-    /// The directory of the template data, next to the MySQL installation that the tests use.
+    /// Where the pre-initialised data directory is kept: next to the MySQL installation that the tests use.
     pub template: Option<PathBuf>,
     pub service: Service,
 }
@@ -228,7 +228,7 @@ impl AdminConn {
     }
 }
 
-/// The first column of the only row.
+/// Runs a query and returns the first column of its first row.
 pub async fn value(conn: &mut AdminConn, query: &str) -> String {
     let row = conn.row_within(query, PATIENCE).await.unwrap();
     row.and_then(|row| row.get(0)).unwrap_or_default()

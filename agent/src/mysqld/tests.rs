@@ -182,7 +182,7 @@ async fn the_application_sees_no_internals(tablet: &TestTablet) {
     }
 }
 
-/// Replicates from `source` with an account of this test.
+/// Makes `replica` replicate from `source`, with the account `copy` that the test has created.
 async fn follow(replica: &mut AdminConn, source: &TestTablet) {
     let change = format!(
         "CHANGE REPLICATION SOURCE TO SOURCE_HOST='127.0.0.1', SOURCE_PORT={}, SOURCE_USER='copy', SOURCE_PASSWORD='copy', \
@@ -379,7 +379,7 @@ async fn a_template_on_which_mysqld_cannot_start_is_recreated() {
     }
 }
 
-/// The marker was left by an agent that was killed before it could remove it.
+/// The initialisation marker file was left by an agent that was killed before it could remove it.
 #[tokio::test]
 async fn a_complete_data_directory_is_kept_despite_a_leftover_initialising_marker() {
     let tablet = TestTablet::new("zone1-100").await;

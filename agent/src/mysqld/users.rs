@@ -72,9 +72,9 @@ const ON_TABLES: &[&str] = &[
 /// Any account may end a prepared transaction whose XID it knows, and this privilege lists all XIDs. Without it, a user
 /// cannot guess the XID of another's atomic commit. Routers answer XA RECOVER for users who lack it.
 const XA: &str = "XA_RECOVER_ADMIN";
-/// Marks an account that an agent has created but not finished, so that it is completed, not taken over again.
+/// Marks an account that an agent has created but not finished, so that it is not mistaken for a foreign one and reset.
 const UNFINISHED: &str = r#"ATTRIBUTE '{"vitrail": "unfinished"}'"#;
-/// This schema shows the statements and XIDs of all sessions.
+/// The performance schema, which shows the statements and XIDs of all sessions.
 pub const MONITORING_SCHEMA: &str = "performance_schema";
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -112,7 +112,7 @@ fn privileges(rights: Rights) -> Privileges {
         .collect()
 }
 
-/// The accounts of the coordinators' users and of this router's own users. If a name is in both, the former wins.
+/// The accounts for the users stored in the topology and in this router's users file. The topology wins on a conflict.
 #[must_use]
 pub fn accounts(snapshot: &RoutingSnapshot, own: &[Arc<User>]) -> Vec<Account> {
     let own = own
@@ -126,7 +126,7 @@ pub fn accounts(snapshot: &RoutingSnapshot, own: &[Arc<User>]) -> Vec<Account> {
         .collect()
 }
 
-/// The accounts of [`User::of_keyspace`] for the keyspaces that a replica set has, or may get by a move.
+/// The routers' per-keyspace accounts, for the keyspaces that a replica set has or may receive in a move.
 #[must_use]
 pub fn keyspace_accounts(snapshot: &RoutingSnapshot, set: &ReplicaSetName) -> Vec<Account> {
     let keyspaces = snapshot.keyspaces.iter();
@@ -147,13 +147,13 @@ impl Account {
         }
     }
 
-    /// This account has no EXECUTE privilege, so it cannot run a user's stored function.
+    /// Builds the routers' account for one keyspace. It lacks EXECUTE, so it cannot run a user's stored function.
     fn of_keyspace(route: &KeyspaceRoute) -> Self {
         let mut account = Self::without_rights(&User::of_keyspace(&route.name));
         let read = Privileges::from_iter(READ.iter().map(|it| (*it).to_owned()));
         let schemas = schemas_of(route).map(|it| (it.clone(), read.clone()));
         account.schemas.extend(schemas);
-        // The counters are in the last shard, and a split may make any of its new shards the last.
+        // The sequence counters are in the last shard, and a split may make any of its new shards the last.
         let coming = schemas_of(route).skip(route.shards.len().saturating_sub(1));
         for schema in coming {
             let words = ["CREATE", "INSERT", "UPDATE", "DELETE"];
@@ -200,7 +200,7 @@ impl Account {
         if is_administrator || has_old_routers && has(|it| it.write || it.admin) {
             account.everywhere.insert(XA.to_owned());
         }
-        // Routers use these two tables in the user's transaction, for atomic commits and consistent snapshots.
+        // Routers use the decision and gate tables in the user's transaction, for atomic commits and snapshots.
         let mut grant = |table: &str, word: &str| {
             let key = (SCHEMA.to_owned(), table.to_owned());
             account.tables.insert(key, [word.to_owned()].into());
@@ -283,7 +283,7 @@ impl Account {
             && held.hides_monitoring == self.hides_monitoring
     }
 
-    /// The account with a temporary password that no router uses, because it lacks its rights until [`Self::seal`].
+    /// The account's name with a temporary password, so that no router logs in before the account has its privileges.
     fn unfinished(&self, secret: &str) -> String {
         format!(
             "{} IDENTIFIED WITH caching_sha2_password BY '{}-new'",
@@ -396,8 +396,8 @@ impl Account {
         statements
     }
 
-    /// The final statement. It sets the new password last, so that a login with it has the new privileges. Routers that
-    /// do not know of the change yet keep using the previous password.
+    /// The last statement of an account change, which sets the new password once the new privileges are granted.
+    /// Routers that do not know of the change yet keep using the previous password.
     #[must_use]
     pub fn seal(&self, secret: &str) -> String {
         format!(

@@ -1,4 +1,4 @@
-//! Commits or rolls back the branches left prepared on this primary, as the deciding replica set has recorded.
+//! Commits or rolls back the XA branches left prepared on this primary, as each commit's decision row says.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -16,14 +16,14 @@ use crate::mysqld::{
     prepared,
 };
 
-/// The interval between searches for deciding transactions whose router hangs, and between warnings.
+/// The interval between searches for atomic commits that a hanging router has left undecided, and between warnings.
 const SLOW_PERIOD: Duration = Duration::from_secs(5);
 const BATCH_MAX: usize = 200;
 
 #[derive(Default)]
 pub(super) struct Branches {
     watch: Watch,
-    /// One task for each deciding replica set, so that one that is down delays no other.
+    /// One task for each replica set that holds commit decisions, so that one that is down delays no other.
     asking: BTreeMap<ReplicaSetName, AbortOnDropHandle<()>>,
     slow_look: Duration,
 }
@@ -72,7 +72,7 @@ async fn end_all(
 ) -> anyhow::Result<()> {
     let mut outcome = Ok(());
     for batch in xids.chunks(BATCH_MAX) {
-        // One open deciding transaction fails the whole batch, so on failure each branch is retried alone.
+        // One undecided commit fails the whole batch, so on failure each XA branch is retried alone.
         if end(recovery, decider, batch).await.is_ok() {
             continue;
         }
@@ -105,7 +105,7 @@ async fn end_with(recovery: &Recovery, peer: &mut Peer, xids: &[Xid]) -> anyhow:
             Ok(()) => {
                 tracing::info!(%xid, commit, "ended a branch of an atomic commit that its router had left")
             }
-            // The router was only slow, and has ended the branch itself.
+            // The router was only slow, and has committed or rolled back the XA branch itself.
             Err(prepared::EndError::Unknown) => {}
             Err(error) => return Err(error.into()),
         }
@@ -113,8 +113,8 @@ async fn end_with(recovery: &Recovery, peer: &mut Peer, xids: &[Xid]) -> anyhow:
     Ok(())
 }
 
-/// Kills idle connections of deciding transactions, which rolls them back. A hung or lost router would otherwise keep
-/// its branches prepared for hours. Applications' own XA transactions also have a decision row, but are spared.
+/// Kills idle connections with an uncommitted decision row of an atomic commit, which rolls it back. Otherwise a hung
+/// router would keep its XA branches prepared for hours. Applications' own XA transactions are spared.
 async fn end_hanging_deciders(conn: &mut AdminConn) -> Result<(), AdminError> {
     let query = format!(
         "SELECT DISTINCT processlist_id FROM performance_schema.metadata_locks JOIN performance_schema.threads ON thread_id = owner_thread_id \

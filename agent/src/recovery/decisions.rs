@@ -1,4 +1,4 @@
-//! Deletes the decision rows of this primary whose branches have all ended, and the receipts of its own branches.
+//! Deletes the rows that record atomic commits (decisions, and receipts of XA branches) once they are not needed.
 
 use std::{collections::BTreeMap, time::Duration};
 

@@ -42,7 +42,7 @@ impl Peer {
         Ok(self.0.query(sql, STATEMENT_LIMIT).await?)
     }
 
-    /// Returns which of these transactions are committed. The others never will be: the insert waits for open deciders.
+    /// Returns which of these commits happened. The others never will: the INSERT waits for uncommitted decision rows.
     pub(super) async fn committed(
         &mut self,
         ids: &[CommitId],
@@ -78,10 +78,10 @@ impl Peer {
 
     /// Returns the transactions that have a prepared branch on this peer.
     pub(super) async fn prepared(&mut self) -> anyhow::Result<BTreeSet<CommitId>> {
-        // Check first, too: a replica promoted right after answering would pass the second check with a stale list.
+        // Verify the primary before the query too: a replica promoted just after it would have given a stale list.
         self.prove_primary().await?;
         let rows = self.run("XA RECOVER").await?;
-        // The acknowledgement also covers every XA COMMIT before it.
+        // The semi-sync acknowledgement of this check's write also covers every XA COMMIT before it.
         self.prove_primary().await?;
         Ok(rows
             .iter()

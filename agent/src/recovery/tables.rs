@@ -14,7 +14,7 @@ const CREATE_LIMIT: Duration = Duration::from_secs(30);
 
 /// Creates missing tables. Returns whether the supervisor has also granted all accounts their privileges on them.
 pub(super) async fn make_ready(conn: &mut AdminConn) -> Result<bool, AdminError> {
-    // The row in the gate table is created last, so it proves that everything exists.
+    // The row in the `commit_gate` table is created last, so it proves that all the tables exist.
     match conn
         .rows::<u8>(&format!("SELECT 1 FROM {SCHEMA}.{GATE}"))
         .await

@@ -27,7 +27,7 @@ use crate::mysqld::{
 
 /// How long a killed connection may take to close. The semi-sync ack receiver checks only once a second.
 const LEAVE_LIMIT: Duration = Duration::from_millis(2_500);
-/// The timeout of a warm-up login, whose result does not matter.
+/// The timeout of a login that only warms mysqld's password cache, so its result does not matter.
 const LOGIN_LIMIT: Duration = Duration::from_millis(200);
 /// The interval between checks for connections that are still open.
 const LEAVE_PAUSE: Duration = Duration::from_millis(20);
@@ -38,7 +38,7 @@ const LOST_THREADS: &str = "SELECT variable_value FROM performance_schema.global
 const ONE_AT_A_TIME: &str = "SELECT GET_LOCK('vitrail_accounts', 0)";
 const HOLDER: &str = "SELECT processlist_id FROM performance_schema.threads \
      WHERE processlist_id = IS_USED_LOCK('vitrail_accounts')";
-/// How long mysqld may take to notice that the session with that lock has ended.
+/// How long mysqld may take to release the `vitrail_accounts` lock after the session that held it has closed.
 const ENDING_LIMIT: Duration = Duration::from_millis(100);
 
 /// Why the accounts could not be updated.
@@ -53,7 +53,7 @@ pub enum AccountsError {
     #[error("mysqld refuses to change the account of {}: {error}", users.join(", "))]
     Refused {
         users: Vec<String>,
-        /// The error for the first of these users.
+        /// The error for the first user whose account mysqld refused to change.
         error: AdminError,
     },
     #[error(transparent)]
@@ -66,8 +66,8 @@ pub enum AccountsError {
     Unseen(String),
 }
 
-/// Locks out the tablet accounts not in `open`, then creates missing ones. A deleted or moved tablet may have left a
-/// mysqld that still acknowledges. `conn` is a dedicated session; `spare` kills a slow switch back to read-only.
+/// Locks out the replication accounts not in `open`, as a removed tablet's mysqld may still acknowledge, then creates
+/// missing ones. `conn` is a dedicated session; `spare` is used to kill a slow SET of `super_read_only`.
 pub async fn settle(
     mut conn: AdminConn,
     spare: &mut AdminConn,
@@ -139,7 +139,7 @@ pub(super) async fn be_alone(conn: &mut AdminConn) -> Result<(), AccountsError> 
         if Instant::now() >= deadline {
             return Err(AccountsError::Busy);
         }
-        // Any client can take a lock of this name.
+        // Any client can take the agent's named lock with GET_LOCK, so kill a client that holds it.
         for id in conn.rows(&format!("{HOLDER} AND {IS_CLIENT}")).await? {
             tracing::warn!(
                 id,
@@ -179,7 +179,7 @@ async fn disconnect(conn: &mut AdminConn, users: &[String]) -> Result<(), Accoun
     if let Some(lost) = lost.into_iter().find(|lost| lost != "0") {
         return Err(AccountsError::Unseen(lost));
     }
-    // A login reads its account after it gets an id and before it shows a user name, so any later id sees the lock.
+    // Connections with a higher id read their account after it was locked, so only those up to this id may get in.
     let newest: Vec<Option<u64>> = conn
         .rows("SELECT MAX(processlist_id) FROM performance_schema.threads")
         .await?;

@@ -11,7 +11,7 @@ use crate::mysqld::admin_conn::{AdminConn, AdminError};
 
 /// The timeout of STOP REPLICA: `rpl_stop_replica_timeout` (2 s) plus time for the answer.
 const STOP_LIMIT: Duration = Duration::from_millis(2_400);
-/// How long STOP waits before the thread is killed. A responsive thread stops sooner, even while connecting.
+/// How long STOP REPLICA may take before its thread is killed. A responsive thread stops sooner, even while connecting.
 const KILL_AFTER: Duration = Duration::from_millis(150);
 const START_LIMIT: Duration = Duration::from_secs(5);
 /// The timeout of RESET REPLICA, which may have to delete hundreds of gigabytes of relay logs.
@@ -109,7 +109,7 @@ fn trust(ca: Option<&Path>) -> String {
     )
 }
 
-/// Whether the channel has this password and CA file. mysqld keeps those with which it was configured.
+/// Whether the replication channel is configured with this password and CA file.
 pub async fn logs_in_with(
     conn: &mut AdminConn,
     password: &str,
@@ -121,7 +121,7 @@ pub async fn logs_in_with(
     Ok(rows == [(password.to_owned(), ca_text(ca), ca.is_some())])
 }
 
-/// Configures a channel where there is none. With `ca`, it verifies its source.
+/// Creates the replication channel. If `ca` is given, the channel verifies its source's certificate.
 pub async fn configure(
     conn: &mut AdminConn,
     source: &Endpoint,

@@ -13,13 +13,13 @@ use crate::mysqld::{
 
 /// The timeout for disabling writes. It is short because all writers wait meanwhile.
 const CLOSE_LIMIT: Duration = Duration::from_millis(300);
-/// After this long the statement has certainly ended: it waits for two locks, each for at most 1 s (the minimum).
+/// When SET `super_read_only` has certainly ended: it waits for two locks, each for at most 1 s (MySQL's minimum).
 const CERTAIN_LIMIT: Duration = Duration::from_millis(2_500);
 /// How long a killed statement takes to end, unless it has much to roll back.
 const END_OF_STATEMENT: Duration = Duration::from_millis(5);
 const OPEN_LIMIT: Duration = Duration::from_secs(4);
 
-/// Autocommit statements that may write, except those already committing, whose clients would not learn the outcome.
+/// Selects autocommit statements that may write. Committing ones are left out: killing them would hide their outcome.
 const SINGLE_WRITES: &str = "performance_schema.events_transactions_current \
      JOIN performance_schema.threads USING (thread_id) WHERE state = 'ACTIVE' AND autocommit = 'YES' \
      AND COALESCE(processlist_state, '') NOT REGEXP 'semi-sync|handler commit' \
@@ -90,9 +90,9 @@ pub async fn close_for_demotion(
         restore_sessions(conn).await?;
     }
     closed?;
-    // Check in this order, because a read-only server also accepts XA PREPARE.
+    // Check for open XA transactions before prepared ones, because a read-only server also accepts XA PREPARE.
     if !is_cut && (has_open_xa(conn).await? || has_prepared(conn).await?) {
-        // An XA transaction began meanwhile. Nothing has reported read-only yet, so undo it; the retry will see the XA.
+        // An XA transaction began meanwhile. Re-enable writes, as read-only is not reported yet; the retry will see it.
         open_for_agent(conn).await?;
         open_for_all(conn).await?;
         return Err(CloseError::Prepared);

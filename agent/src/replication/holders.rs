@@ -8,7 +8,7 @@ use crate::mysqld::{
     admin_conn::{AdminConn, AdminError},
 };
 
-/// A `GET_LOCK` holder that has been idle, or in one statement, for two seconds is not about to release it. DDL is
+/// Finds `GET_LOCK` holders, except those idle or in one statement for 2 s, which will not release soon. DDL is
 /// detected by the locks that only DDL takes, which also covers prepared statements and procedures.
 ///
 /// The query has a time limit, because it reads every metadata lock and one client can take any number of them.

@@ -24,14 +24,14 @@ use super::{
 };
 use crate::mysqld::admin_conn::AdminConn;
 
-/// The channel's name distinguishes it from the default channel, even after a restart. A tablet never has both.
+/// The name of the channel to a server outside the cluster. A tablet has this or the default channel, never both.
 pub(super) const CHANNEL: &str = "old_server";
-/// Long, because STOP waits for the applier's current transaction, and repositioning deletes the relay logs.
+/// A long statement timeout: STOP REPLICA waits for the current transaction, and repositioning deletes the relay logs.
 const STATEMENT_LIMIT: Duration = Duration::from_secs(600);
 const GAPS_PAUSE: Duration = Duration::from_millis(100);
 const ASK_LIMIT: Duration = Duration::from_secs(5);
 const ASK_PAUSE: Duration = Duration::from_millis(500);
-/// How long the old server's answer is trusted. An older one does not prove that it is still read-only.
+/// How long the outside server's last status is trusted. An older status does not prove that it is still read-only.
 const ANSWER_LASTS: Duration = Duration::from_secs(3);
 const SYNTAX_ERROR: u16 = 1064;
 
@@ -123,8 +123,8 @@ fn filter(follow: &Follow) -> String {
     )
 }
 
-/// After a crash mysqld may not know how much it had received, and without GTIDs it would apply duplicates. So the
-/// applier finishes what its workers had begun, and everything after that is fetched again.
+/// Makes a channel without GTIDs refetch its relay log. After a crash mysqld may not know how much it had received, and
+/// would apply duplicates. So the applier first finishes what its workers had begun, and the rest is refetched.
 async fn fetch_again(conn: &mut AdminConn) -> Result<(), StatusError> {
     run(conn, "START REPLICA SQL_THREAD UNTIL SQL_AFTER_MTS_GAPS").await?;
     loop {

@@ -7,7 +7,7 @@ use std::{fs, time::Instant};
 use crate::mysqld::admin_conn::AdminConn;
 
 const THREAD: &str = "SELECT thread_os_id FROM performance_schema.threads WHERE name IN ('thread/sql/replica_io', 'thread/sql/slave_io')";
-/// The fewest wake-ups that count as receiving data. The thread may wake up once without any.
+/// The fewest wake-ups of the replica's IO thread that count as receiving data. It may wake up once without any.
 const WAKES_MIN: u64 = 2;
 
 /// The receiver thread's id and sleep count at the last check, and when that count last grew.
@@ -18,7 +18,7 @@ pub struct Receiver {
 }
 
 impl Receiver {
-    /// The time since the thread was last seen receiving data. Called only when the source seems to be lost.
+    /// The time since the IO thread was last seen receiving data. Called only when the source seems to be lost.
     pub async fn moved_ms(&mut self, conn: &mut AdminConn) -> Option<u64> {
         let threads: Vec<Option<u64>> = conn.rows(THREAD).await.ok()?;
         let thread = threads.into_iter().next().flatten()?;

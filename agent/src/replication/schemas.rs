@@ -18,14 +18,14 @@ pub const LASTS: Duration = Duration::from_secs(1);
 /// The error codes for a table or schema that does not exist.
 const NO_SUCH_TABLE: [u16; 2] = [1146, 1049];
 
-/// The cached result, with the schemas that were asked for and the time of the query.
+/// The cached list of a primary's schemas, with the names that were asked for and the time of the query.
 #[derive(Debug, Default)]
 pub struct KeptSchemas {
     kept: Option<(Vec<String>, Instant, Schemas)>,
 }
 
 impl KeptSchemas {
-    /// Returns a result that is less than a second old. If `wanted` is `None`, clears the cache and returns `None`.
+    /// Returns the schemas and their recorded changes, cached for a second. If `wanted` is `None`, clears the cache.
     pub async fn look(
         &mut self,
         conn: &mut AdminConn,

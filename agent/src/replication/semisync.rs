@@ -47,7 +47,7 @@ pub async fn rotate_binary_log(conn: &mut AdminConn) -> Result<(), AdminError> {
     conn.execute_within("FLUSH BINARY LOGS", ROTATE_LIMIT).await
 }
 
-/// Call this only on a read-only server without waiting commits, because it would release them unacknowledged.
+/// Disables semi-sync on the source. It releases waiting commits, so the server must be read-only and have none.
 pub async fn disable_source(conn: &mut AdminConn) -> Result<(), AdminError> {
     conn.execute_within(
         "SET GLOBAL rpl_semi_sync_source_enabled = OFF",

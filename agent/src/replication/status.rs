@@ -17,10 +17,10 @@ use crate::mysqld::{
     version::Version,
 };
 
-/// The optional parts of an observation. Each costs an extra query.
+/// Which optional parts of mysqld's status to read. Each costs an extra query.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Interest {
-    /// Whether to read the ackers' connections, which is needed while commits have waited for long.
+    /// Whether to read the semi-sync replicas' connections, which is needed once commits have waited for long.
     pub ackers: bool,
     /// Schemas that should exist, and the schema changes that were recorded.
     pub schemas: Option<Vec<String>>,
@@ -44,7 +44,7 @@ impl StatusError {
 /// The age at which a heartbeat counts as late. They arrive every 200 ms.
 const HEARTBEAT_LATE_MS: u64 = 400;
 
-/// The queries of one observation follow, in the order in which they are sent in one round trip.
+/// The first of the status queries, which are listed in the order in which they are sent in one round trip.
 const FLAGS: &str = "SELECT @@global.server_uuid, @@global.read_only, @@global.super_read_only, @@global.offline_mode, \
      @@global.rpl_semi_sync_source_enabled, @@global.rpl_semi_sync_source_wait_for_replica_count, \
      @@global.rpl_semi_sync_replica_enabled, VERSION(), @@global.gtid_owned, @@global.max_connections";
@@ -67,14 +67,14 @@ type Flags = (
     u32,
 );
 
-/// Open multi-statement transactions. `innodb_trx` could be 0.1 s stale, which would make writers wait. Only a demotion
-/// needs the count, but every observation runs it, because first opening these tables takes as long. A prepared XA
-/// transaction still shows as active after its commit, so only XA RECOVER counts those.
+/// Selects open multi-statement transactions; `innodb_trx` could be 0.1 s stale and delay a demotion. Every status poll
+/// runs this, because the first use of these tables is slow. Prepared XA transactions are excluded because they still
+/// show as active after their commit; XA RECOVER counts those.
 pub(super) const APP_TRANSACTIONS: &str = "performance_schema.events_transactions_current \
      JOIN performance_schema.threads USING (thread_id) WHERE state = 'ACTIVE' AND autocommit = 'NO' \
      AND NOT xa_state <=> 'PREPARED'";
 
-/// Selects the newest acker's connection. An acker sets a user variable before it requests the binary log.
+/// Selects the newest semi-sync replica's connection, known by a user variable that it sets before it reads the log.
 const NEWEST_ACKER: &str = "SELECT MAX(processlist_id) FROM performance_schema.threads \
      JOIN performance_schema.user_variables_by_thread USING (thread_id) \
      WHERE processlist_command LIKE 'Binlog Dump%' AND variable_name = 'rpl_semi_sync_replica' AND variable_value = '1'";
@@ -113,7 +113,7 @@ impl Stream {
     }
 }
 
-/// State that is carried from one observation to the next.
+/// State that is carried from one poll of mysqld's status to the next.
 #[derive(Debug, Default)]
 pub struct PreviousPoll {
     stream: Stream,
@@ -133,7 +133,7 @@ async fn committing_branches(conn: &mut AdminConn, is_closed: bool) -> Result<u3
     Ok(all.iter().filter_map(Xid::of).count() as u32)
 }
 
-/// Observes the server. `user` is the account with which it replicates.
+/// Reads mysqld's status. `user` is the account with which it replicates.
 pub async fn observe(
     conn: &mut AdminConn,
     interest: &Interest,
@@ -222,7 +222,7 @@ fn first<T: FromRow>(rows: Vec<Row>) -> Result<Option<T>, StatusError> {
         .transpose()
 }
 
-/// Waiting commits, connected ackers, whether the IO thread acknowledges, and connections.
+/// Returns the waiting commits, the connected semi-sync replicas, whether this replica acks, and the connection count.
 fn read_counters(rows: Vec<Row>) -> Result<(u32, u32, bool, u32), StatusError> {
     let mut counters = (0, 0, false, 0);
     for row in rows {

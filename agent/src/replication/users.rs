@@ -69,7 +69,7 @@ struct StoredAccount {
 type Prints = BTreeMap<String, String>;
 
 /// Makes the server's accounts match `wanted`. `known` remembers the password hashes as they were set. `conn` is a
-/// dedicated session; `spare` kills a slow switch back to read-only.
+/// dedicated session; `spare` is used to kill a slow SET of `super_read_only`.
 pub async fn settle(
     mut conn: AdminConn,
     spare: &mut AdminConn,
@@ -353,8 +353,8 @@ impl Changing<'_> {
             conn.execute(statement).await?;
         }
         let mut last = vec![account.seal(self.secret)];
-        // The secondary password normally belongs to the previous rights, but a password change needs that slot. A
-        // router that does not know the new rights yet must then wait until it does.
+        // The secondary password normally serves routers that know only the user's previous rights. A password change
+        // needs that slot, so those routers must wait until they learn the new rights.
         if self.file.is_changing() || self.stale.contains(&account.name) {
             let name = format!("'{}'@'%'", quoted(&account.name));
             let unknown = passwords::attribute(passwords::UNKNOWN);
@@ -366,7 +366,7 @@ impl Changing<'_> {
             conn.execute_secret("ALTER USER", &statement, QUERY_TIMEOUT)
                 .await?;
         }
-        // The password has a new salt. If this attempt fails later, the next must not mistake that for tampering.
+        // The hash now has a new salt. Forget the old one, or after a failure the retry would take that for tampering.
         self.known.remove(&account.name);
         Ok(Left::Nothing)
     }

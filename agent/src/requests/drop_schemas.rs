@@ -20,7 +20,7 @@ use crate::{
     uplink::desired::Arrival,
 };
 
-/// No DROP starts after `TURN`, and each may take `DROP_LIMIT`. The coordinator waits 8 s for the answer.
+/// No further DROP is started after this time, and each may take `DROP_LIMIT`. The coordinator waits 8 s in all.
 const TURN: Duration = Duration::from_secs(2);
 const DROP_LIMIT: Duration = Duration::from_secs(4);
 /// MySQL's ER_LOCK_WAIT_TIMEOUT.
@@ -52,7 +52,7 @@ impl SchemaDropper {
         self.queue.run(dropping).await
     }
 
-    /// Why the schemas must not be dropped now. The deletion may not have arrived, or the keyspace was recreated.
+    /// Why the schemas cannot be dropped now, e.g. the keyspace was recreated, or this agent has not seen its deletion.
     fn obstacle(&self, keyspace: &str) -> Option<&'static str> {
         match self.orders.borrow().as_ref().map(|it| &it.desired.goal) {
             Some(Goal::Primary { schemas, .. }) => schemas

@@ -45,13 +45,13 @@ const UNITS: [&str; 3] = [
 
 /// The timeout for a query to mysqld. The leader waits only one second for the whole answer.
 const QUERY_LIMIT: Duration = Duration::from_millis(500);
-/// Inspections in progress. A disk that hangs keeps no more threads than these.
+/// The most concurrent diagnostic requests, so that a hanging disk blocks no more threads than this.
 const INSPECTIONS_MAX: usize = 4;
 
 /// The problems that other parts of the agent have found.
 pub struct Problems {
     pub unresolved_names: watch::Receiver<Vec<String>>,
-    /// None without a tablet.
+    /// Why the users' MySQL accounts cannot be updated, or empty. `None` if this agent has no tablet.
     pub accounts: Option<watch::Receiver<String>>,
     pub rows: Option<Arc<RowChecker>>,
 }
@@ -107,7 +107,7 @@ impl Inspector {
         })
     }
 
-    /// None if too many inspections are in progress.
+    /// Answers a diagnostic request on a blocking thread. Returns `None` if too many are in progress.
     pub(super) async fn answer(self: &Arc<Self>, wanted: &Inspect) -> Option<Box<Inspection>> {
         let _place = self.places.try_acquire().ok()?;
         let (this, wanted) = (Arc::clone(self), wanted.clone());
@@ -223,7 +223,7 @@ impl Inspector {
     }
 }
 
-/// Blocks. None if mysqld fails or does not answer in time.
+/// Blocks on a query to mysqld. Returns `None` if it fails or times out.
 fn query<T, E>(asking: impl Future<Output = Result<T, E>>) -> Option<T> {
     let limited = async { timeout(QUERY_LIMIT, asking).await };
     Handle::current().block_on(limited).ok()?.ok()

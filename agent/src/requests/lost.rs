@@ -53,7 +53,7 @@ impl LostFiles {
         self.on_disk(&request.directory, work).await
     }
 
-    /// Finds the named transactions and works on them in a thread, because the disk may hang.
+    /// Finds the named directory of lost transactions, and runs `work` on it in a thread, because the disk may hang.
     async fn on_disk<T: Send + 'static>(
         &self,
         name: &str,

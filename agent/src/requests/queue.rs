@@ -3,7 +3,7 @@
 use tokio::sync::{Mutex, Semaphore};
 
 pub struct Queue {
-    /// For the running request and those that wait.
+    /// One permit for the running request, and one for each that may wait.
     places: Semaphore,
     running: Mutex<()>,
     refusal: &'static str,
@@ -18,7 +18,7 @@ impl Queue {
         }
     }
 
-    /// An operator sends one request after the other, so two may wait.
+    /// A queue in which two requests may wait, which is enough because an operator sends them one at a time.
     pub fn for_operator() -> Self {
         Self::new(3, "earlier requests are still waiting for the disk")
     }

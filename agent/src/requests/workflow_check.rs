@@ -7,13 +7,13 @@ use vt_proto::wire::{WorkflowCheck, WorkflowCheckResult};
 
 use super::queue::Queue;
 
-/// The timeout of a workflow check. The coordinator's is a little longer.
+/// The timeout of a workflow check. The coordinator waits a little longer for the answer.
 const CHECK_TIME_MAX: Duration = Duration::from_secs(90);
 const CHECKS_MAX: usize = 16;
 
 pub struct WorkflowChecker {
     server: Server,
-    /// Checks take turns, because they share a schema for their trials.
+    /// Workflow checks run one at a time, because they share a scratch schema.
     queue: Queue,
 }
 

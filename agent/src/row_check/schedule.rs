@@ -11,7 +11,7 @@ const WEEK_MS: u64 = 7 * DAY_MS;
 const RETRY_MS: u64 = DAY_MS / 24;
 
 pub struct Facts<'a> {
-    /// None while mysqld does not answer.
+    /// mysqld's `server_uuid`, or `None` while it does not answer.
     pub server_uuid: Option<&'a str>,
     pub is_primary: bool,
     pub now_ms: u64,
@@ -41,7 +41,7 @@ pub fn step(check: &mut RowCheck, order: Option<RowCheckOrder>, facts: &Facts<'_
             end(check, None, facts.now_ms);
             check.error = "the check was cancelled".to_owned();
         }
-        // The replicas are now compared with this tablet, and report what still differs.
+        // A primary has nothing to compare with. Clear its differences; its replicas report any that remain.
         Some(_) if facts.is_primary => {
             begin(check, String::new());
             check.differences.clear();

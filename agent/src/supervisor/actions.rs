@@ -34,9 +34,9 @@ const COPY_LIVES_MAX: u64 = 5;
 /// The interval between checks of a restarting mysqld.
 const RESTART_PAUSE: Duration = Duration::from_millis(100);
 
-/// The result of an action. The error text is passed to the core.
+/// The result of an action. The error text is passed to `vt-agent-core`.
 type ActionResult = Result<(), String>;
-/// Like `Outcome`, but a success may carry a record to persist instead of the action's usual one.
+/// Like `ActionResult`, but a success may carry a record to persist instead of the action's usual one.
 pub(super) type Settled = Result<Option<Record>, String>;
 
 /// Whether a newer epoch may cancel the action half-way. Actions that change data files always run to their end.
@@ -65,7 +65,7 @@ pub(super) async fn carry_out(host: &mut Host, action: &Action) -> Settled {
     }
 }
 
-/// Requests a clone if truncation is impossible. Other failures are retried, because a clone destroys the lost rows.
+/// Truncates unacknowledged transactions. Requests a clone, which destroys them, only if truncation is impossible.
 async fn cut_tail(host: &Host, kept: &GtidSet, epoch: Epoch) -> Settled {
     let done = rewind(&host.layout, &host.binaries, kept, epoch).await;
     host.probes.lost.scan_now().await;
@@ -269,7 +269,7 @@ async fn clone(
         .parse()
         .map_err(said)?;
     let mut missing = own.subtract(may_lose).subtract(&donor_has);
-    // The donor got a new uuid when its tail was cut or its data replaced, so ignore the GTIDs of its old one.
+    // The donor's uuid changes when its binary log is truncated or its data replaced. Ignore GTIDs of its old uuid.
     if let Some(former) = followed.filter(|uuid| *uuid != donor_uuid) {
         missing = missing.subtract(&own.of_server(former));
     }
@@ -279,7 +279,7 @@ async fn clone(
         ));
     }
     forget_start(&host.layout).map_err(said)?;
-    // CLONE fails under `super_read_only`. mysqld restarts read-only, and after a failure the core restores that.
+    // CLONE fails under `super_read_only`. It is set again by mysqld's restart or, after a failure, by the supervisor.
     fence::open_for_agent(conn).await.map_err(said)?;
     let socket = host.layout.socket();
     let admin = host.credentials.admin.clone();
@@ -316,7 +316,7 @@ async fn clone_old_server(host: &mut Host, follow: &Follow) -> ActionResult {
     fence::open_for_agent(&mut conn).await.map_err(said)?;
     let cloned = clone_beside(conn, (&socket, admin.expose()), follow, &into).await;
     if let Err(CloneError::Admin(error)) = &cloned {
-        // Restore read-only here: if the core did it, that success would reset the backoff before the next attempt.
+        // Restore read-only here. As a separate action, its success would reset the backoff before the next clone.
         let (conn, spare) = host.pool.both().await.map_err(said)?;
         fence::close(conn, spare).await.map_err(said)?;
         return Err(error.to_string());
@@ -373,7 +373,7 @@ async fn end_former(host: &mut Host, is_reset: &mut bool) -> ActionResult {
     forget_identity(&host.layout).map_err(said)
 }
 
-/// Waits for mysqld to restart after a clone; the guard does so unless it had adopted it. Recovery has no time limit.
+/// Waits for mysqld to restart after a clone. The guard restarts only its own child. Crash recovery has no time limit.
 async fn comes_back(host: &mut Host, life: u64) -> ActionResult {
     let mut deadline = tokio::time::Instant::now() + CLONE_RESTART_LIMIT;
     loop {

@@ -11,7 +11,7 @@ use crate::{
     mysqld::admin_conn::{AdminConn, AdminError},
 };
 
-/// The pause between login attempts for the spare connection, so that refused logins do not slow every round.
+/// The pause between login attempts for the spare connection, so that refused logins do not slow the supervisor's loop.
 const SPARE_RETRY: Duration = Duration::from_millis(500);
 /// The login timeout for the spare connection. It is short because the connection is not needed yet.
 const SPARE_LIMIT: Duration = Duration::from_millis(200);

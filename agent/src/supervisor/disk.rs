@@ -74,7 +74,7 @@ impl Progress {
     }
 }
 
-/// Chooses the probe's directory: the agent's if it is on mysqld's disk, to keep foreign files out of mysqld's.
+/// Chooses the disk probe's directory. It prefers the agent's, if on the same disk, to keep mysqld's free of our files.
 struct ProbeLocation {
     layout: Layout,
     /// Returns the id of the device that a path is on.

@@ -19,9 +19,9 @@ use crate::{
 };
 use vt_sql::splice::quoted_name;
 
-/// The polling interval. A change of an event's state this shortly before a failover may go unrecorded.
+/// The polling interval. If an event is enabled or disabled within this time before a failover, that may go unrecorded.
 const PERIOD: Duration = Duration::from_millis(500);
-/// The timeout of a write, long enough to wait for acknowledgements until the epoch ends.
+/// The timeout of a write, long enough to wait for semi-sync acknowledgements until this primary is replaced.
 const WRITE_LIMIT: Duration = Duration::from_secs(3_600);
 const LOGIN_LIMIT: Duration = Duration::from_secs(5);
 const NO_SUCH_TABLE: u16 = 1146;

@@ -58,13 +58,13 @@ use crate::{
 const GUARD_PATIENCE: Duration = Duration::from_millis(500);
 /// How long a starting agent waits for a guard that something else, such as systemd, starts.
 const GUARD_START_LIMIT: Duration = Duration::from_secs(60);
-/// How long to wait for the guard to report a start or exit. A kill takes until mysqld's memory is freed.
+/// How long to wait for the guard to report a start or exit. A killed mysqld exits only once its memory is freed.
 const WORD_LIMIT: Duration = Duration::from_secs(8);
 /// The timeout for observing a healthy mysqld, sufficient even on a busy host.
 const ASK_LIMIT: Duration = Duration::from_secs(1);
 /// The timeout for a mysqld that did not answer last time. It is short so that fencing is not delayed.
 const SILENT_LIMIT: Duration = Duration::from_millis(200);
-/// After mysqld has been unresponsive for this long, any order to fence it has already arrived.
+/// How long mysqld must be unresponsive before it gets the full timeout again. Any fencing order has arrived by then.
 const LONG_SILENCE: Duration = Duration::from_secs(10);
 /// The pause between queries to an unresponsive mysqld.
 const SILENT_PAUSE: Duration = Duration::from_millis(300);
@@ -79,7 +79,7 @@ pub struct Host {
     pub(super) credentials: Credentials,
     /// The CAs that verify other tablets. None: any certificate is accepted.
     pub(super) server_ca: Option<PathBuf>,
-    /// The mysqld incarnation in which the channel was verified to use `server_ca`, and the password that it had.
+    /// The run of mysqld in which its replication channel was verified to use `server_ca`, and the channel's password.
     pub(super) channel_login: Option<(u64, String)>,
     /// The account with which this tablet replicates.
     pub(super) replication_user: String,
@@ -94,7 +94,7 @@ pub struct Host {
     boot_id: String,
     /// The last incarnation of mysqld that answered a query.
     answered: Option<Incarnation>,
-    /// When the first of the current run of unanswered queries was sent.
+    /// When the first of the consecutive unanswered queries to mysqld was sent.
     unanswered: Option<Instant>,
     /// When a query last failed, if this incarnation of mysqld had answered before.
     silent: Option<Instant>,
@@ -273,7 +273,7 @@ impl Host {
     pub(super) async fn heard(&mut self, says: impl Fn(&Status) -> bool) {
         let mut guard = self.guard.clone();
         let said = guard.wait_for(|status| status.as_ref().is_some_and(&says));
-        // This timeout is shorter than the action's. A late status is picked up when it arrives.
+        // This timeout is shorter than that of the calling action. A late status is picked up when it arrives.
         let _ = timeout(WORD_LIMIT, said).await;
     }
 
@@ -364,7 +364,7 @@ impl Host {
         }
     }
 
-    /// Tells the background tasks whether they may write, and what depends on the applier.
+    /// Updates the heartbeat writer, the lock monitor and the event scheduling task with this tablet's current role.
     pub(super) fn note_serving(
         &self,
         observed: &Observed,
@@ -373,10 +373,10 @@ impl Host {
     ) {
         self.probes.note_serving(observed, report.serving.is_some());
         self.locks.note(observed, desired.map(|it| &it.goal));
-        // The previous duty stays if mysqld does not answer, or is an open primary without a desired state.
+        // Event scheduling is left as it is if mysqld does not answer, or is a primary without a desired state.
         match (report.serving, desired) {
             (None, _) if observed.server.is_some() => self.events.order(Duty::None),
-            // A replica set without shards may be a clone that still has its source's events.
+            // A replica set without shards may be a clone with its source's scheduled events, which must not run here.
             (Some(_), Some(it))
                 if it.follow.is_some()
                     || matches!(&it.goal, Goal::Primary { schemas, .. } if schemas.is_empty()) =>
@@ -388,7 +388,7 @@ impl Host {
         }
     }
 
-    /// Adds the old server's status to the observation, while this tablet replicates from one.
+    /// Adds the status of the source outside the cluster to the observation, while this tablet replicates from one.
     pub(super) fn ask_old_server(&mut self, observed: &mut Observed, follow: Option<&Follow>) {
         let server = observed.server.as_mut();
         match (
@@ -444,7 +444,7 @@ impl Host {
             if control::logs_in_with(conn, password, self.server_ca.as_deref()).await? {
                 self.channel_login = login
             } else {
-                // This makes the core reconfigure the channel, which keeps the relay log.
+                // This makes the supervisor reconfigure the replication channel, which keeps the relay log.
                 channel.own_account = false
             }
         }
@@ -475,7 +475,7 @@ impl Host {
     }
 }
 
-/// Copies the guard's status into the core's `Observed`.
+/// Copies mysqld's process state and start count from the guard's status into `observed`.
 pub(super) fn note_process(observed: &mut Observed, status: &Status) {
     observed.incarnation = Incarnation(status.incarnation);
     observed.process = match &status.server {
@@ -517,7 +517,7 @@ pub(super) fn fence_text(epoch: Epoch) -> String {
     )
 }
 
-/// The epoch in the fence marker. A marker with an unreadable epoch still fences, but for no awaited epoch.
+/// The epoch in the fence marker file, or `None` without the file. An unreadable epoch is returned as 0.
 fn fence_epoch(data_dir: &Path) -> Option<Epoch> {
     if !Marker::Fence.is_set(data_dir) {
         return None;

@@ -17,7 +17,7 @@ impl Supervisor {
             // The desired state that allows the install may have only just arrived.
             self.take_arrival().await;
             let outcome = Box::pin(self.install(order.staged, order.epoch)).await;
-            // The job may have been withdrawn.
+            // The restore job may have been cancelled, so that nobody waits for the result.
             let _ = order.outcome.send(outcome);
         }
     }

@@ -31,7 +31,7 @@ const PERIOD_URGENT: Duration = Duration::from_millis(50);
 
 /// The handle of the task that monitors locks. Dropping it aborts the task.
 pub(super) struct Locks {
-    /// None while mysqld does not run.
+    /// The state of the replication applier, or `None` while mysqld is not running.
     applier: watch::Sender<Option<Applier>>,
     queue: watch::Receiver<Option<LockQueue>>,
     _task: AbortOnDropHandle<()>,
@@ -113,7 +113,7 @@ impl Watcher {
         }
     }
 
-    /// Checks the locks once, and returns the pause before the next check. After an error, that one reconnects.
+    /// Checks the locks once, and returns the pause before the next check. After an error, the next check reconnects.
     async fn look(&mut self, applier: Applier) -> Result<Duration, AdminError> {
         let mut conn = match self.conn.take() {
             Some(conn) => conn,

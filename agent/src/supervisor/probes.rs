@@ -71,7 +71,7 @@ impl Probes {
             .send_if_modified(|open| std::mem::replace(open, life) != life);
     }
 
-    /// The incarnation of mysqld that accepts writes, if it is the one that is running.
+    /// The start number of mysqld if it is running and still the run that was opened for writes, or else `None`.
     fn open_life(&self, observed: &Observed) -> writes::Open {
         self.open
             .borrow()
@@ -118,8 +118,8 @@ pub(super) struct BackgroundProbes {
 }
 
 impl BackgroundProbes {
-    /// Keeps reporting probe results, which a loop that hangs on its disk cannot do. Returns if the action must be
-    /// abandoned: the disk is bad, and the order of a newer epoch, such as a fence, must not wait for it.
+    /// Keeps reporting probe results while the supervisor's loop may hang on its disk. Returns if the running action
+    /// must be abandoned: the disk is bad, and a newer epoch's order, such as a fence, must not wait for it.
     pub(super) async fn go_on(self) -> String {
         let mut ticks = interval(PERIOD);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -161,7 +161,7 @@ mod tests {
         })
     }
 
-    /// The last report, from when the host was healthy.
+    /// Builds a report of a healthy host, which stands for the last one sent.
     fn last() -> Arc<Outgoing> {
         let report = a_report();
         Arc::new(Outgoing { report, hot: false })

@@ -10,7 +10,7 @@ use crate::mysqld::{
 
 /// Counts connections, including this one. The caller restricts it to accounts that are not applications'.
 const OWN: &str = "SELECT COUNT(*) FROM performance_schema.threads WHERE type = 'FOREGROUND' AND processlist_id IS NOT NULL";
-/// The configured limit is restored when this many of its connections are free.
+/// The configured `max_connections` is restored once more than this many of its connections are free.
 const CALM: u32 = 8;
 
 /// The configured `max_connections`, and the raised value that mysqld has now.

@@ -25,7 +25,7 @@ pub(super) struct StartupError {
 }
 
 impl StartupError {
-    /// Adds the logged error to the exit of an incarnation that never answered. The log is read only once.
+    /// Adds the logged error to the exit status of a mysqld that failed during startup. The log is read only once.
     pub(super) fn explain(&mut self, process: &mut Process, life: Incarnation, log: &Path) {
         // A mysqld that was killed has logged no reason.
         let Process::Down { how: Some(how) } = process else {

@@ -17,7 +17,7 @@ pub(super) struct Starved {
 }
 
 impl Starved {
-    /// Notes how long a sleep took.
+    /// Records how long a sleep took. A large overrun marks the host as short of CPU time.
     pub(super) fn slept(&mut self, wanted: Duration, took: Duration) {
         if took > wanted + OVERSLEPT {
             self.note();

@@ -14,7 +14,7 @@ use crate::{
     mysqld::{admin_conn::AdminConn, uncopied},
 };
 
-/// The interval between searches. Such tables are no longer created, and disappear only when somebody alters them.
+/// The interval between searches for non-InnoDB tables. None are created any more, so the result rarely changes.
 const PERIOD: Duration = Duration::from_secs(30);
 /// The query's timeout. Reading the data dictionary is slow with many thousands of tables.
 const LIMIT: Duration = Duration::from_secs(20);

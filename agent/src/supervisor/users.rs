@@ -29,9 +29,9 @@ use crate::{
 
 /// The interval between checks whether somebody else has changed an account.
 const PERIOD: Duration = Duration::from_secs(10);
-/// The timeout of that check, which is slow while an account statement is waiting.
+/// The timeout of the check for changed accounts, which is slow while an account statement is waiting.
 const LOOK_LIMIT: Duration = Duration::from_secs(5);
-/// A refusal is reported only after it has lasted this long, because a backup lock also causes one.
+/// How long mysqld must refuse an account change before that is reported. A backup lock also causes brief refusals.
 const REFUSED_FOR: Duration = Duration::from_secs(10);
 /// The most users that get a warm-up login. mysqld hashes the others' passwords at their first real login.
 const INTRODUCED_MAX: usize = 100;
@@ -54,7 +54,7 @@ pub(super) struct Users {
     replica_set: ReplicaSetName,
     /// The accounts that should exist. `None` until a coordinator has answered.
     wanted: Option<Vec<Account>>,
-    /// The mysqld incarnation in which the accounts were last correct, and the account tables' checksums then.
+    /// The run of mysqld in which the accounts were last correct, and the checksums of the account tables then.
     settled: Option<(Incarnation, Option<Checksums>)>,
     passwords: BTreeMap<String, String>,
     asking: JoinSet<Option<Checksums>>,
@@ -172,7 +172,7 @@ impl Users {
                 self.refused_since = None;
                 self.problem.send_replace(String::new());
             }
-            // Omit the statement, because the console's first page is public.
+            // Leave the SQL statement out of the message, because the console's first page shows it without a login.
             Err(AccountsError::Refused {
                 users,
                 error: AdminError::Refused { code, message, .. },

@@ -29,7 +29,7 @@ use vt_sql::splice::quoted_name;
 #[cfg(test)]
 mod tests;
 
-/// Long enough to wait for acknowledgements until the epoch ends. A retry would only add another waiting commit.
+/// The timeout of a write: it may wait for semi-sync until the primary is replaced. A retry would only wait too.
 const ACKNOWLEDGED_LIMIT: Duration = Duration::from_secs(3_600);
 /// The login timeout. An account statement or a server at its connection limit can delay logins.
 const LOGIN_LIMIT: Duration = Duration::from_secs(5);
@@ -38,9 +38,9 @@ const STATEMENT_LIMIT: Duration = Duration::from_secs(3_600);
 /// How long a schema change waits for a metadata lock. All other statements on the table queue behind it, so one
 /// forgotten transaction would block them all.
 const LOCK_WAIT_S: &str = "10";
-/// A statement that is binary-logged but changes nothing. It needs no table, whose creation may itself be waiting.
+/// A statement that is written to the binary log but changes nothing. It works before the agent's tables exist.
 const EMPTY_COMMIT: &str = "DROP TABLE IF EXISTS `sys`.`vitrail_nothing`";
-/// The maximum length of an error message that is stored in the table.
+/// The maximum length of an error message that is stored in the `schema_changes` table.
 const ERROR_LENGTH_MAX: usize = 1_000;
 
 impl Host {
@@ -101,7 +101,7 @@ async fn carry_out(
     }
 }
 
-/// Always inserts a new row, so it never waits for a row lock that an earlier incarnation left behind.
+/// The INSERT that records a new primary. Being a new row, it never waits for a row lock from before a restart.
 fn epoch_row(epoch: Epoch, alias: &TabletAlias, incarnation: Incarnation) -> String {
     format!(
         "INSERT INTO `{INTERNAL_SCHEMA}`.epochs (epoch, tablet, incarnation, opened_at) \
@@ -167,7 +167,7 @@ async fn change_schema(
         Err(refused) => Some(refused.to_string()),
         Ok(()) => match run_statements(conn, &mut user, task).await {
             Ok(()) => None,
-            // mysqld refused a statement. If the connection broke instead, the outcome is unknown and the record stays.
+            // mysqld refused a statement. After a broken connection the outcome is unknown, so none is recorded.
             Err(error) if error.code().is_some() && !error.ends_connection() => {
                 Some(error.to_string())
             }

@@ -31,7 +31,7 @@ use crate::{
 const PERIOD: Duration = Duration::from_millis(500);
 /// A write that takes longer is reported. A failed one is retried first, in case only the connection was lost.
 const DEADLINE: Duration = Duration::from_millis(1_000);
-/// The timeout of a write, long enough to wait for acknowledgements until the epoch ends.
+/// The timeout of a write, long enough to wait for semi-sync acknowledgements until this primary is replaced.
 const HANGING_LIMIT: Duration = Duration::from_secs(3_600);
 /// The errors for a missing table. The first write creates it, also in a cluster from an older version.
 const NO_SUCH_TABLE: [u16; 2] = [1146, 1049];
@@ -39,7 +39,7 @@ const NO_SUCH_TABLE: [u16; 2] = [1146, 1049];
 /// MySQL's ER_LOCK_WAIT_TIMEOUT. It counts as a write that hung, not as one that was refused.
 const LOCK_WAIT_TIMEOUT: u16 = 1205;
 
-/// The incarnation of mysqld that accepts writes, or `None`.
+/// The start number of the mysqld that accepts writes, or `None` if it does not accept any.
 pub(super) type Open = Option<u64>;
 
 /// The results of the heartbeat writes so far.
@@ -110,7 +110,7 @@ impl Progress {
 }
 
 impl HangEvidence {
-    /// A commit waits for acknowledgements only once it is in the binary log, so then the disk is not the cause.
+    /// The likely cause of a hanging write. A commit that waits for semi-sync is on disk, so the disk is fine.
     fn cause(self) -> (WriteCause, &'static str) {
         if self.commit_waits_for_acknowledgement {
             (
@@ -185,7 +185,7 @@ impl Writer {
         outcome
     }
 
-    /// Connects with 1 s lock timeouts, so that a table or global lock gives an error and a stalled disk does not.
+    /// Connects with 1 s lock timeouts, so that a write blocked by a lock fails and only a stalled disk hangs.
     async fn log_in(&self) -> Result<AdminConn, AdminError> {
         let mut conn = AdminConn::connect(&self.socket, self.password.expose()).await?;
         conn.execute("SET SESSION lock_wait_timeout = 1, SESSION innodb_lock_wait_timeout = 1")

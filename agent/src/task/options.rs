@@ -5,7 +5,7 @@ use anyhow::ensure;
 
 use crate::mysqld::safe_settings::{SAME_EVERYWHERE, corrections};
 
-/// Options that affect the replay of the archive: FULLTEXT words, table storage, and which DDL is accepted.
+/// The options that affect the replay of archived binary logs: FULLTEXT words, table storage, and which DDL is valid.
 const SHARED: &[&str] = &[
     "default_time_zone",
     "innodb_ft_user_stopword_table",
@@ -26,7 +26,7 @@ const OWN: [&str; 3] = [
     "replica_parallel_workers",
 ];
 
-/// Extracts the options from an include file. `series` is, say, `8.4`: mysqld also reads the group `[mysqld-8.4]`.
+/// Extracts a restore's options from an include file. `series`, such as `8.4`, selects the group `[mysqld-8.4]`.
 pub(super) fn of_include(text: &str, series: &str) -> anyhow::Result<Vec<String>> {
     let (mut group, mut options) = (String::new(), Vec::new());
     for line in text.lines() {

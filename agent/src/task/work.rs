@@ -26,7 +26,7 @@ use crate::{
     },
 };
 
-/// The maximum length of an error message that is stored in a record.
+/// The maximum length of an error message in a job's report, which the coordinators store.
 const MESSAGE_LENGTH_MAX: usize = 1_000;
 const RETRY: Duration = Duration::from_secs(2);
 
@@ -135,7 +135,7 @@ impl Work {
         })
     }
 
-    /// Returns only when the archive has diverged from the primary.
+    /// Archives the primary's binary log. Returns only when the archive has diverged from the primary.
     pub(super) async fn archive(&self, status: &watch::Sender<ArchiveStatus>) {
         let archive = loop {
             match self.archive_order().await {
@@ -211,7 +211,7 @@ impl Work {
         match job.id.kind {
             JobKind::Copy => report.copy = Some(self.copy(&store, job, work_dir).await?),
             JobKind::Verify => {
-                // A backup of an older lineage never reaches the live tablet's position.
+                // Compare with the live tablet only if no restore has happened since the backup.
                 let live = (job.lineage == self.tasks.lineage && self.tasks.archived.is_some())
                     .then(|| self.own_server());
                 let prove = Prove {

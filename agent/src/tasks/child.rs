@@ -25,7 +25,7 @@ use super::{PERIOD, frames};
 const ANSWER_LIMIT: Duration = Duration::from_secs(300);
 /// A job without progress for this long is abandoned. Replaying one ALTER TABLE may take hours.
 const STANDSTILL_LIMIT: Duration = Duration::from_secs(12 * 3_600);
-/// How long a diverged archiver reports that, so that the alert is seen. Its successor continues after the gap.
+/// How long an archiver reports a divergence before it restarts, so that the alert is seen. The archive then has a gap.
 const DIVERGED_PAUSE: Duration = Duration::from_secs(120);
 const EXIT_LIMIT: Duration = Duration::from_millis(500);
 const RESTART_PAUSE: Duration = Duration::from_secs(1);
@@ -45,7 +45,7 @@ struct Process {
     order: wire::TaskOrder,
 }
 
-/// A child stops when its socket closes. An archiver gets a moment to store pending write probes, and is then killed.
+/// A child stops when its socket closes. An archiver gets a moment to store pending heartbeat writes, then is killed.
 impl Drop for Process {
     fn drop(&mut self) {
         let runtime = tokio::runtime::Handle::try_current();
@@ -77,7 +77,7 @@ pub(super) fn spawn_as(
         .args(is_job.then_some("--background"))
         .env_remove("NOTIFY_SOCKET")
         .stdin(OwnedFd::from(theirs))
-        // Kill an archiver, because two must not share a spool. A job needs a moment to release its donor.
+        // Kill an archiver on drop, because two must not share a spool. A job needs time to close its CLONE session.
         .kill_on_drop(!is_job)
         .spawn()
         .context("the task's process cannot be started")?;
@@ -120,7 +120,7 @@ impl Launcher {
             .context("the task's process does not answer")?
     }
 
-    /// Runs the one job of `tasks` to its end.
+    /// Runs the single job in `tasks` in a child process, until it has ended.
     pub(super) async fn job(self, tasks: Tasks, says: watch::Sender<JobReport>) {
         let following = async {
             let (mut process, mut moved) = (self.start(tasks)?, Instant::now());

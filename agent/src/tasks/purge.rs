@@ -1,5 +1,5 @@
-//! Purges binary logs instead of mysqld while the replica set has an archive, so that no file expires before it is
-//! archived.
+//! Takes over the purging of binary logs from mysqld while the replica set has an archive, so that no file expires
+//! before it is archived.
 
 use std::{path::PathBuf, time::Duration};
 
@@ -78,7 +78,7 @@ impl Purger {
                 disk.blocks() * disk.fragment_size(),
             );
             says.send_replace(is_short);
-            // Keep the two newest files, which may contain a tail that has to be truncated.
+            // Keep the two newest files, which may contain unacknowledged transactions that have to be truncated.
             let [_, next, _, ..] = &names[number..] else {
                 break;
             };

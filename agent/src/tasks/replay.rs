@@ -12,7 +12,7 @@ use vt_wire::binlog::EventHeader;
 use super::{child, frames};
 use crate::uplink::desired::Arrival;
 
-/// The timeout for one part. The child retries an unreachable store for two minutes.
+/// The timeout for the next part of the archive from the child, which retries an unreachable store for two minutes.
 const PART_TIME_MAX: Duration = Duration::from_secs(180);
 
 fn passing(error: impl ToString) -> ReplayError {

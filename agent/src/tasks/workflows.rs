@@ -215,7 +215,7 @@ async fn follow_child(
     }
 }
 
-/// Stores a workflow's new report, and returns whether the coordinator may be waiting for it.
+/// Stores a workflow's new report. Returns whether it changed in a way that the coordinator may be waiting for.
 fn replace(all: &mut WorkflowReports, new: WorkflowReport) -> bool {
     let essence = |it: &WorkflowReport| {
         (

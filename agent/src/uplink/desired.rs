@@ -2,7 +2,6 @@
 
 use vt_proto::{convert::ConvertError, desired::Desired, wire};
 
-/// A desired state, with the id of the cluster that sent it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Arrival {
     pub cluster_id: String,

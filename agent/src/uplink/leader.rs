@@ -15,9 +15,9 @@ use vt_proto::LEADER_KEY;
 use vt_proto::topology::Endpoint;
 use vt_tls::{dial::connect_live, live::Live};
 
-/// A member that does not accept a connection within this time is retried later.
+/// The timeout for connecting to a coordinator. One that is slower is retried later.
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(500);
-/// An answer to the opening of a stream.
+/// How long a coordinator may take to accept a new stream.
 const OPEN_TIMEOUT: Duration = Duration::from_secs(1);
 /// The first and the longest pause after all members have been tried without success.
 const PAUSE_MIN: Duration = Duration::from_millis(50);
@@ -61,7 +61,7 @@ impl LeaderSearch {
         member
     }
 
-    /// The backoff after a full round. There is none between members, because one of them is usually the leader.
+    /// The backoff after every coordinator has been tried. There is none between two, as one is usually the leader.
     fn pause(&self) -> Option<Duration> {
         let members = u32::try_from(self.members.len()).unwrap_or(u32::MAX);
         let rounds = self.failures / members;
@@ -101,7 +101,7 @@ impl LeaderSearch {
     }
 }
 
-/// The most members remembered: more than a group has, including replaced ones.
+/// The most coordinator addresses remembered. That is more than a Raft group has, even counting replaced members.
 const MEMBERS_MAX: usize = 32;
 /// How many redirects are followed immediately before the backoff applies.
 const HINTS_MAX: u32 = 3;
@@ -150,7 +150,7 @@ pub async fn dial(
 
 /// The last TLS trust error logged for each member, so that constant retries log each reason only once.
 static TOLD: Mutex<BTreeMap<(String, u16), String>> = Mutex::new(BTreeMap::new());
-/// The size limit of `TOLD`. A configuration names only a handful of members.
+/// The most coordinators for which a logged TLS error is remembered. A configuration names only a handful.
 const TOLD_MAX: usize = 64;
 
 fn tell(member: &Endpoint, distrust: Option<&str>) {

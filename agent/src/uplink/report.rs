@@ -36,8 +36,8 @@ const URGENT_SPACING: Duration = Duration::from_millis(5);
 const OUTBOX_MAX: usize = 16;
 /// Thousands of agents lose the leader at the same moment, so their reconnects are spread over this time.
 const SPREAD: Duration = Duration::from_millis(150);
-/// Longer than the leader takes to mark this agent as silent. If a network passes only new connections, writes fail
-/// too, and a quick reconnect would hide that from the leader.
+/// The ping interval. It exceeds the time after which the leader marks this agent as silent: if the network drops
+/// established connections, clients' writes fail too, and a quick reconnect would hide that from the leader.
 const KEEPALIVE: Duration = Duration::from_secs(1);
 
 type Outbox = mpsc::Sender<AgentMessage>;
@@ -46,11 +46,11 @@ type Outbox = mpsc::Sender<AgentMessage>;
 #[derive(Clone, Debug)]
 pub struct Outgoing {
     pub report: Report,
-    /// Whether a change is in progress, so that every detail of the report is urgent.
+    /// Whether the tablet's state is changing, so that any difference in the report is sent at once.
     pub hot: bool,
 }
 
-/// The channels for tasks, which travel in desired states and reports but bypass the supervisor.
+/// The channels for background tasks, whose orders and reports pass to and from the leader without the supervisor.
 #[derive(Clone, Default)]
 pub struct TaskChannels {
     pub orders: watch::Sender<Option<Arrival>>,
@@ -157,12 +157,12 @@ impl Uplink {
         }
     }
 
-    /// Passes a desired state to the supervisor before the tasks: a job may ask for something only this state allows.
+    /// Passes a desired state to the supervisor first, then to the tasks, whose requests may need it to be known there.
     fn hand_over(&self, arrival: Arrival) {
         learn(&self.shared.cluster_id, &arrival.cluster_id);
         let mut goal = arrival.clone();
         (goal.desired.tasks, goal.desired.workflows) = (None, None);
-        // Only the leader that was given the password of a followed server knows it.
+        // A new leader does not know the password of the outside replication source, so keep the previous one.
         if let Some(follow) = &mut goal.desired.follow
             && let Some(before) = self.arrivals.borrow().as_ref()
             && let Some(before) = &before.desired.follow
@@ -196,7 +196,7 @@ impl Uplink {
     fn send_due(&mut self, outbox: &Outbox, pace: &mut Pace) -> Result<(), Status> {
         let newest = self.reports.borrow_and_update().clone();
         let Some(outgoing) = newest else {
-            // Nothing was observed yet.
+            // The supervisor has not observed mysqld yet, so there is no report to send.
             pace.sent(None);
             return Ok(());
         };

@@ -36,7 +36,7 @@ const PAUSE: Duration = Duration::from_millis(500);
 
 /// The size limit of a request. The leader closes the stream if a message exceeds 4 MiB.
 const QUESTION_BYTES_MAX: usize = 3 << 20;
-/// Requests of this router that wait for an answer. A working leader refuses them long before.
+/// The most requests of this router that may wait for an answer. A working leader refuses requests well below this.
 const WAITING_MAX: usize = 4_096;
 
 /// One router's stream to the leader for session requests.
@@ -49,7 +49,7 @@ pub struct RouterLink {
 }
 
 impl RouterLink {
-    /// Keeps the line up until cancelled.
+    /// Keeps the router's stream to the leader open, reconnecting as needed, until cancelled.
     pub async fn run(mut self, has_tablet: bool, cancel: CancellationToken) {
         if has_tablet {
             cancel.run_until_cancelled(self.run_beside()).await;
@@ -58,7 +58,7 @@ impl RouterLink {
         }
     }
 
-    /// How to reach the leader: over the tablet's existing connection, or else by trying the coordinators.
+    /// Runs the router's stream over the tablet's existing connection to the leader, and reopens it when it ends.
     async fn run_beside(&mut self) {
         let mut channel = self.shared.leader.subscribe();
         while let Ok(found) = channel.wait_for(Option::is_some).await.map(|it| it.clone()) {
@@ -84,7 +84,7 @@ impl RouterLink {
         }
     }
 
-    /// One stream, from its opening to its end.
+    /// Opens the router's stream on `channel`, runs it, and returns the status with which it ended.
     async fn run_stream(&mut self, channel: Channel, opened: impl FnOnce()) -> Status {
         let (outbox, stream) = mpsc::channel(OUTBOX_MAX);
         let hello = router_message::What::Router(self.router.clone());

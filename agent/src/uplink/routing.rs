@@ -38,9 +38,9 @@ const SNAPSHOT_LENGTH_MAX: u64 = 256 << 20;
 const SAVE_PERIOD: Duration = Duration::from_secs(1);
 /// How often the snapshot is saved if only health data changed, which changes often and soon goes stale.
 const SAVE_PERIOD_HEALTH: Duration = Duration::from_secs(30);
-/// A watch that lasts this long counts as successful even without updates. A shorter one is a failed attempt.
+/// A routing subscription that lasts this long counts as successful even without updates; a shorter one as failed.
 const SETTLED: Duration = Duration::from_secs(1);
-/// Short enough to notice an unreachable coordinator before a failover ends, or the router would miss the new primary.
+/// The ping interval. A dead coordinator must be noticed before a failover ends, or the router misses the new primary.
 const KEEPALIVE: Duration = Duration::from_millis(450);
 /// Largest message on the wire: a snapshot of all routes, or a schema change for each of many shards.
 pub(super) const MESSAGE_LENGTH_MAX: usize = 256 << 20;
@@ -62,7 +62,7 @@ pub struct RoutingWatch<P> {
 }
 
 impl<P: Publish> RoutingWatch<P> {
-    /// Watches until cancelled.
+    /// Receives routing updates from a coordinator, and passes them to the router, until cancelled.
     pub async fn run(mut self, cancel: CancellationToken) {
         self.take_revocations();
         let mut search = LeaderSearch::new(self.shared.coordinators.clone(), 0);
@@ -176,7 +176,7 @@ impl<P: Publish> RoutingWatch<P> {
         Ok(())
     }
 
-    /// This closes the agent's connections to a coordinator whose certificate is revoked, and refuses new ones.
+    /// Applies the snapshot's revoked certificates: connections to such coordinators are closed, and new ones refused.
     fn take_revocations(&self) {
         if let (Some(tls), Some(known)) = (&self.shared.tls, &self.known) {
             tls.revoked()

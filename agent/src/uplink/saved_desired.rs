@@ -42,7 +42,7 @@ enum Unusable {
     Empty,
 }
 
-/// Where it lies.
+/// The file in which the last accepted desired state is saved.
 #[derive(Clone, Debug)]
 pub struct SavedDesired {
     path: PathBuf,

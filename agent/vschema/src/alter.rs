@@ -33,7 +33,7 @@ pub enum VschemaChange {
     DropTable {
         name: String,
     },
-    /// Copies the entry of `from` to `to`. `from` keeps its entry, and still owns its lookup vindexes.
+    /// Copies the vschema entry of table `from` to `to`. `from` keeps its entry, and still owns its lookup vindexes.
     CopyTable {
         from: String,
         to: String,
@@ -53,7 +53,7 @@ pub enum VschemaChange {
     AddColumnVindex {
         table: String,
         vindex: ColumnVindex,
-        /// `None` if the keyspace already defines the vindex.
+        /// The vindex's definition, or `None` if the keyspace already defines it.
         definition: Option<VindexDefinition>,
     },
     DropColumnVindex {
@@ -94,7 +94,7 @@ impl VschemaChange {
         }
     }
 
-    /// The table and the vindex, if it adds a lookup vindex whose table the router has to create.
+    /// The table and vindex names, if this change adds a lookup vindex whose lookup table the router must create.
     pub fn own_lookup(&self) -> Option<(&str, &str)> {
         let VschemaChange::AddColumnVindex {
             table,

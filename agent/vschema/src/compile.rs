@@ -49,7 +49,7 @@ pub enum TableKind {
     Ordinary,
     /// A sequence table, which supplies AUTO_INCREMENT values.
     Sequence,
-    /// Every shard has all rows of the table. Writes go to the source, if there is one.
+    /// Every shard has all rows of the table. Writes go to the `source` table, if there is one.
     Reference {
         source: Option<TableName>,
     },

@@ -28,7 +28,7 @@ pub struct Keyspace {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub enum ForeignKeyMode {
-    /// Treated like `Unmanaged`.
+    /// No mode is set. Each MySQL server enforces foreign keys on its own rows, as with `Unmanaged`.
     #[default]
     Unspecified,
     Disallow,

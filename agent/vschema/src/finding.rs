@@ -23,7 +23,7 @@ pub enum Item {
     RoutingRule(usize),
 }
 
-/// The one-based line number of each place.
+/// The one-based line number of each location in the vschema document.
 pub(super) type Lines = BTreeMap<JsonPath, usize>;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

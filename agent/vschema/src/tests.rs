@@ -100,7 +100,7 @@ const KNOWN: [(&str, &str); 5] = [
         "`a keyspace` must be an object",
     ),
     ("schema.json", "routing rule for bad_table"),
-    // `complete` gives this lookup vindex only one column.
+    // The test's `complete` function adds a `from` param with one column, but the table gives this vindex two.
     ("schema.json", "vindex cola_kid_map 2 columns"),
 ];
 

@@ -109,7 +109,6 @@ impl Vindex {
         }
     }
 
-    /// The number of columns that the vindex takes.
     pub fn column_count(&self) -> usize {
         match &self.mapping {
             Mapping::Function(function) => function.column_count(),

@@ -46,7 +46,7 @@ impl Vschema {
         let having =
             open.filter_map(|(name, keyspace)| Some((name.as_str(), keyspace.tables.get(table)?)));
         let having: Vec<_> = having.collect();
-        // If both a reference table and its source match, the source wins.
+        // If the name matches both a reference table and the source table that it copies, the source wins.
         let is_copy = |(_, copy): &(&str, &Table)| {
             let source = copy.source.parse::<TableName>().ok();
             let source = source.filter(|source| source.table == *table);

@@ -97,7 +97,7 @@ pub(crate) fn take_value<'a>(
     reader: &mut PayloadReader<'a>,
     kind: u16,
 ) -> Result<&'a [u8], Malformed> {
-    /// The only flag; all other bits belong to the type.
+    /// The unsigned flag, which is the only flag in a parameter type. All other bits are the type number.
     const UNSIGNED: u16 = 1 << 15;
     let length = match kind & !UNSIGNED {
         // TINY
@@ -145,7 +145,7 @@ mod tests {
         }
     }
 
-    /// Returns the text that remains when a value of this type is skipped in front of the digits 9, 8, ... 0.
+    /// Encodes an attribute of this type and value before the text `9876543210`. Returns what `skip` takes as SQL.
     fn behind(kind: u16, value: &[u8]) -> Option<Vec<u8>> {
         let [low, high] = kind.to_le_bytes();
         let head = [1, 1, 0, 1, low, high, 0];
@@ -153,7 +153,7 @@ mod tests {
         skip(&arguments).ok().map(<[u8]>::to_vec)
     }
 
-    /// `the_router_reads_the_text_that_the_server_runs` checks these lengths against a real server.
+    /// The integration test `the_router_reads_the_text_that_the_server_runs` checks these lengths on a real server.
     #[test]
     fn attribute_values_have_the_lengths_that_mysql_assumes() {
         const UNSIGNED: u16 = 1 << 15;

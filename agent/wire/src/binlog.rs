@@ -22,7 +22,7 @@ const FLAGS_OFFSET: usize = 17;
 /// The flag that is set while the file is being written, and remains if its writer was killed.
 const FLAG_IN_USE: u8 = 1;
 const CHECKSUM_LENGTH: usize = 4;
-/// Longest event that the walker reads into memory. Those that it reads are a few hundred bytes long.
+/// The longest event that is read into memory. Only small events are parsed, which have a few hundred bytes.
 pub const READ_LENGTH_MAX: usize = 1 << 20;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -147,7 +147,7 @@ enum Wanted {
     Nothing,
 }
 
-/// Walks over a file from its start, event by event.
+/// Scans a binary log file from its start, event by event, asking the caller for the bytes that it needs.
 #[derive(Debug, Clone)]
 pub struct BinlogWalker {
     file_length: u64,
@@ -167,7 +167,7 @@ impl BinlogWalker {
         }
     }
 
-    /// Returns the first read request.
+    /// Returns the first read request, which is for the file's magic number.
     #[must_use]
     pub fn start(&self) -> Walk {
         Walk::Read {
@@ -261,7 +261,7 @@ impl BinlogWalker {
         Ok(Walk::Transaction(TransactionStart { offset, id }))
     }
 
-    /// The event without header and checksum; the checksum is verified where there is one.
+    /// Returns the event's body, without header and checksum. Verifies the checksum if the file has them.
     fn checked_body<'a>(&self, event: &'a [u8]) -> Result<&'a [u8], BinlogError> {
         let body = &event[EVENT_HEADER_LENGTH..];
         if !self.has_checksums {

@@ -45,13 +45,13 @@ pub struct File {
     pub deleted: bool,
 }
 
-/// The file position to which the next message's data belongs.
+/// The file and offset to which the data in the donor's next message belongs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Extent {
     pub file: u32,
     pub offset: u64,
     pub length: u32,
-    /// With page 0 in [`Stage::Pages`]: the size to which the tablespace has grown.
+    /// The size to which the tablespace has grown. It is given with page 0 in [`Stage::Pages`].
     pub space_size: u64,
 }
 
@@ -63,12 +63,12 @@ pub enum Answer<'a> {
         stage: Stage,
         bytes: u64,
     },
-    /// The donor waits for an [`acknowledgement`] on another connection.
+    /// A stage has ended, and the donor waits for an [`acknowledgement`] on another connection.
     Ends {
         stage: Stage,
         descriptor: &'a [u8],
     },
-    /// DDL created, renamed or deleted a file of a stage that has not begun.
+    /// Concurrent DDL created, renamed or deleted a file that belongs to a stage of the clone that has not begun.
     File(Stage, File),
     Extent(Extent),
     Data(&'a [u8]),

@@ -206,7 +206,7 @@ pub fn encode_query(sql: &[u8], capabilities: Capabilities) -> Vec<u8> {
     [&[CommandByte::QUERY.0], attributes, sql].concat()
 }
 
-/// A command whose arguments do not depend on capabilities, for connections that the router itself uses.
+/// Encodes a command whose arguments do not depend on capabilities, for the router's own connections.
 #[must_use]
 pub fn encode(command: CommandByte, arguments: &[u8]) -> Vec<u8> {
     [&[command.0], arguments].concat()

@@ -149,7 +149,7 @@ impl Compression {
         self.numbers.next = self.sequence;
     }
 
-    /// Ends one result of several: packet sequence ids continue from the frame sequence id.
+    /// Ends one result of a multi-result response. The next packet takes its sequence id from the frame counter.
     pub fn end_result(&mut self) {
         self.numbers.next = self.sequence;
     }

@@ -1,6 +1,5 @@
 //! MySQL's error numbers and SQLSTATEs that the router reads or sends.
 
-/// Number of a MySQL error.
 pub type ErrorCode = u16;
 
 pub const HANDSHAKE_ERROR: ErrorCode = 1043;

@@ -140,7 +140,7 @@ impl HandshakeResponse {
         out
     }
 
-    /// The fixed part alone: what a client sends to ask for TLS.
+    /// Encodes an SSLRequest, with which a client asks for TLS: the first 32 bytes of a handshake response.
     #[must_use]
     pub fn encode_ssl_request(&self) -> Vec<u8> {
         let mut out = Vec::with_capacity(FIXED_PART_LENGTH + 96);

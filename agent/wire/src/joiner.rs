@@ -60,7 +60,7 @@ impl Joiner {
                 Some(Event::Eof(_)) => payload + EOF_STATUS_OFFSET,
                 Some(Event::Ok { .. }) => {
                     let mut reader = PayloadReader::new(&self.waiting[payload + 1..ready]);
-                    // The affected rows and the insert id.
+                    // Skip the OK packet's affected rows and insert id, to reach its status flags.
                     reader.lenenc()?;
                     reader.lenenc()?;
                     ready - reader.rest().len()

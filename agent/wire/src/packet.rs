@@ -47,7 +47,7 @@ impl Header {
 /// Extent of one whole logical payload at the front of a buffer, continuation packets included.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Whole {
-    /// Bytes of all its packets, headers included.
+    /// The total length of the payload's packets, including their headers.
     pub wire_length: usize,
     /// Bytes of the payload alone.
     pub payload_length: usize,
@@ -102,7 +102,7 @@ pub fn whole(buffer: &[u8], limit_bytes: usize) -> Result<Option<Whole>, FrameEr
     }
 }
 
-/// How many bytes the packet at the front of `buffer` still lacks, or its header, if that is not whole.
+/// How many more bytes are needed to complete the first packet in `buffer`, or its header if that is incomplete.
 #[must_use]
 pub fn missing(buffer: &[u8]) -> usize {
     let wanted = Header::peek(buffer).map_or(HEADER_LENGTH, |header| HEADER_LENGTH + header.length);

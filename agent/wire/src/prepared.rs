@@ -73,8 +73,8 @@ pub fn replace_statement_id(payload: &mut [u8], statement_id: u32) -> Result<(),
     Ok(())
 }
 
-/// A COM_STMT_EXECUTE flag, unrelated to cursors: values may follow although the statement has no parameters. With
-/// parameters, every client that supports attributes sends the count even without it, as MySQL 9.7 requires.
+/// A COM_STMT_EXECUTE flag: a count of values follows even if the statement has no parameters. If it has some, clients
+/// that support query attributes send the count even without this flag, as MySQL 9.7 requires.
 pub const PARAMETER_COUNT_AVAILABLE: u8 = 8;
 
 /// The parts of a COM_STMT_EXECUTE that follow the iteration count.
@@ -116,7 +116,7 @@ impl<'a> Parameters<'a> {
         let types = match reader.u8()? {
             0 => None,
             1 => Some(take_types(&mut reader, count, are_named)?),
-            // Servers treat any non-zero value like 1, but no client sends one.
+            // Servers treat any non-zero new-types flag like 1, but no client sends another value, so refuse it.
             _ => {
                 return Err(Malformed(
                     "the flag for new parameter types is neither 0 nor 1",
@@ -187,7 +187,7 @@ mod tests {
     fn parameter_types_are_parsed_and_can_be_reinserted() {
         const NAMED: Capabilities = Capabilities::QUERY_ATTRIBUTES;
         const PLAIN: Capabilities = Capabilities::NONE;
-        /// Capabilities, flags, parameters of the statement, the count as written, types.
+        /// A test case: capabilities, flags, the parameter count, that count as encoded, and the encoded types.
         type Case = (Capabilities, u8, u16, &'static [u8], &'static [u8]);
         let cases: [Case; 4] = [
             (PLAIN, 0, 2, b"", b"\x03\0\xfd\0"),

@@ -11,7 +11,7 @@ const BINARY_SIGNATURE: &[u8] = b"\r\n\r\n\0\r\nQUIT\n";
 const TEXT_LENGTH_MAX: usize = 107;
 /// The signature, the command, the address family, and the length of the rest.
 const BINARY_HEAD_LENGTH: usize = 16;
-/// Version 2 allows 64 KiB, but extensions take a few hundred bytes at most.
+/// The longest PROXY header accepted. Version 2 allows 64 KiB, but its extensions take a few hundred bytes at most.
 pub const LENGTH_MAX: usize = 4_096;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -9,7 +9,6 @@ use thiserror::Error;
 #[error("malformed packet: {0}")]
 pub struct Malformed(pub &'static str);
 
-/// Reads a payload from front to back.
 #[derive(Debug, Clone, Copy)]
 pub struct PayloadReader<'a> {
     bytes: &'a [u8],
@@ -111,7 +110,6 @@ impl<'a> PayloadReader<'a> {
     }
 }
 
-/// Appends a length-encoded integer.
 pub fn put_lenenc(out: &mut Vec<u8>, value: u64) {
     let bytes = value.to_le_bytes();
     match value {

@@ -123,7 +123,7 @@ impl EofPacket {
     }
 }
 
-/// Ends rows as the client's capabilities demand: OK that begins with 0xFE, or EOF.
+/// Appends the packet that ends a result's rows: an OK that begins with 0xFE under `DEPRECATE_EOF`, or else an EOF.
 pub fn put_rows_end(
     out: &mut Vec<u8>,
     status: ServerStatus,
@@ -150,7 +150,7 @@ pub struct ErrPacket<'a> {
 }
 
 impl<'a> ErrPacket<'a> {
-    /// Before the handshake is over, the server leaves the SQLSTATE out.
+    /// Parses an ERR packet. The SQLSTATE is optional, because the server omits it during the handshake.
     pub fn parse(payload: &'a [u8]) -> Result<Self, Malformed> {
         let mut reader = PayloadReader::new(payload);
         if reader.u8()? != ERR_BYTE {

@@ -68,7 +68,7 @@ impl Column {
         }
     }
 
-    /// Appends the payload of its column definition.
+    /// Appends the payload of this column's definition packet to `out`.
     pub fn put(&self, out: &mut Vec<u8>) {
         let collation = if self.is_binary {
             COLLATION_BINARY
@@ -98,7 +98,7 @@ pub struct TextResult {
 }
 
 impl TextResult {
-    /// Appends its packets, beginning at `sequence`; returns the sequence id that follows.
+    /// Appends the result set's packets to `out`, numbered from `sequence`. Returns the next sequence id.
     pub fn put(
         &self,
         out: &mut Vec<u8>,

@@ -58,7 +58,7 @@ pub struct ScanStep<'a> {
     pub consumed: usize,
     /// The packet that ends at `consumed`, unless it is only row or column data.
     pub event: Option<Event<'a>>,
-    /// Wire length of that packet, header included.
+    /// The length of the packet in `event`, including its header.
     pub event_length: usize,
     /// The answer ends at `consumed`; whatever follows does not belong to it.
     pub done: bool,
@@ -150,7 +150,7 @@ impl ResponseScanner {
         self.next_sequence
     }
 
-    /// Sets the sequence id of the server's next packet, or of an error in its place, after the client sent packets.
+    /// Sets the sequence id expected of the server's next packet, after the client has sent packets such as a file.
     pub fn go_on_at(&mut self, sequence: u8) {
         self.next_sequence = sequence;
     }

@@ -53,7 +53,6 @@ impl UploadScanner {
         position
     }
 
-    /// Whether the whole file has been scanned.
     #[must_use]
     pub fn is_done(&self) -> bool {
         self.is_done
@@ -89,7 +88,7 @@ mod tests {
         assert_eq!(scanner.feed(&mut behind), wire.len());
         assert!(scanner.is_done());
         assert!(behind[..wire.len()] == file(2, &pieces), "numbered anew");
-        // Packets 2 to 6: the large one takes two.
+        // The upload uses sequence ids 2 to 6, because its largest piece takes two packets.
         assert_eq!(scanner.reply_sequence(), 7);
     }
 

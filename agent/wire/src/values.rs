@@ -20,11 +20,11 @@ pub enum Value {
     Text(Vec<u8>),
     Bytes(Vec<u8>),
     Json(Vec<u8>),
-    /// `2026-01-02`
+    /// A date, formatted like `2026-01-02`.
     Date(String),
-    /// `-100:00:00.000001`
+    /// A time, formatted like `-100:00:00.000001`.
     Time(String),
-    /// `2026-01-02 03:04:05`
+    /// A date and time, formatted like `2026-01-02 03:04:05`.
     DateTime(String),
 }
 

@@ -1,4 +1,4 @@
-//! The two ways in which a workflow keeps its copy current. Each has a trait for what differs between its kinds.
+//! The two ways for a workflow to keep its copy current: replay row `events`, or copy rows again by their `keys`.
 
 pub mod events;
 pub mod keys;

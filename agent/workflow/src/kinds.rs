@@ -1,4 +1,4 @@
-//! The kinds of workflows. Each chooses a way to apply changes, by implementing that way's trait.
+//! The kinds of workflows. Each implements the trait of either the key-based or the event-based copy.
 
 mod alter_table;
 mod move_shards;
@@ -35,7 +35,7 @@ async fn work(process: &mut Process) -> Result<()> {
     }
 }
 
-/// What this primary says about a workflow before it begins. It changes nothing that is replicated.
+/// Checks on this primary whether a workflow can start. The check changes nothing that is replicated.
 pub async fn check(server: &Server, order: &WorkflowOrder) -> Result<Checked> {
     match workflow_of(order)?.kind {
         Kind::AlterTable { statement, .. } => {

@@ -1,4 +1,4 @@
-//! What is copied where, as data and SQL. Nothing here does I/O or reads a clock.
+//! Plans which rows a workflow copies to which tables, and builds the SQL. Nothing here does I/O or reads a clock.
 
 pub mod alter;
 pub mod changes;

@@ -50,7 +50,7 @@ impl Cluster {
     }
 }
 
-/// Widens a column's type. A recording's substitute values may be larger than the real ones, and must still fit.
+/// Widens a column's type, because the substitute values in a recorded workload may be larger than the real ones.
 fn widened(column: &Column) -> Column {
     let mut column = column.clone();
     match &mut column.kind {

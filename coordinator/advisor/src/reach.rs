@@ -1,4 +1,4 @@
-//! Plans one statement, and notes which shards it needs. Nothing is run: each query that the planner asks finds no rows.
+//! Plans one statement and records which shards it needs. Nothing runs: the planner's own queries get empty results.
 
 use std::collections::BTreeSet;
 
@@ -134,7 +134,7 @@ impl Reach {
         })
     }
 
-    /// Adds the shards whose schemas the part's SQL names, or else the shard in which it runs.
+    /// Adds the shards whose schemas this part of the plan names in its SQL, or else the shard in which it runs.
     fn add(&mut self, part: &Part, sharded: &Sharded<'_>) {
         let Some(keyspace) = sharded.keyspace(None) else {
             return;

@@ -8,7 +8,7 @@ use vt_sql::{LexOptions, append_key};
 
 const FORMAT: u32 = 1;
 const EXAMPLES_MAX: usize = 32;
-/// A recording's size limit. Above half of it, groups get no more examples. Above all of it, no group is added.
+/// A recording's size limit. Above half of it, no more examples are added; above the limit, no more groups.
 const BYTES_MAX: usize = 64 << 20;
 /// Bytes charged per statement besides its text, which keeps a recording of short statements below `VALUES_MAX`.
 const OVERHEAD: usize = 16;

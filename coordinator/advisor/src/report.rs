@@ -48,11 +48,11 @@ pub struct Shares {
 pub struct Statement {
     /// The statement's text without its values.
     pub text: String,
-    /// How often it ran during the recording, estimated from the examples.
+    /// How often the statement ran during the recording, estimated from the example transactions.
     pub count: u64,
     /// Why the statement is refused, or how to avoid running it on most shards.
     pub advice: String,
-    /// Rows go from one replica set to another, which fails with error 1104 if they are too many.
+    /// The statement sends rows from one replica set to another, which fails with error 1104 if they are too many.
     pub ships_rows: bool,
 }
 
@@ -65,7 +65,7 @@ pub struct Suggestion {
     pub report: Report,
 }
 
-/// Fails if the planner refuses the vschema. As in a workflow, the tables that it does not name are pinned.
+/// Reports how the workload would run under `vschema`; tables it omits are pinned. Fails if the planner refuses it.
 pub fn check(
     schema: &Schema,
     recording: &Recording,

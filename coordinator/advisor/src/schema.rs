@@ -119,7 +119,7 @@ impl Table {
         }
     }
 
-    /// Whether it has a key by which a workflow can find its rows.
+    /// Whether the table has a unique NOT NULL key, by which a workflow can identify its rows.
     pub(crate) fn has_key(&self) -> bool {
         let is_set = |name: &String| {
             self.position(name)

@@ -19,7 +19,7 @@ const STEP_PRICE: f64 = 1.0;
 const COMMIT_PRICE: f64 = 10.0;
 /// The cost of a join that sends rows between replica sets. It takes several round trips, and has a size limit.
 const JOIN_PRICE: f64 = 4.0;
-/// Data counts double, because replicas can take over reads, but each of them needs room for all rows.
+/// Data size costs twice as much as load: replicas can share the reads, but each must store all rows.
 const DATA_PRICE: f64 = 2.0;
 /// The cost of a refused statement or a key that is no longer enforced. It outweighs any gain in load or data.
 pub const REFUSAL_PRICE: f64 = 100.0;
@@ -97,7 +97,7 @@ pub fn problems(sharded: &Sharded<'_>, at: usize) -> Vec<String> {
         problems.extend(check_foreign_key(child, parent, &key.columns, vschema).err());
     }
     let mut keys = schema.keys(table);
-    // `false` omits advice that applies only to empty tables.
+    // Clearing `is_plain` suppresses the advice that applies only to empty tables.
     keys.unique.iter_mut().for_each(|it| it.is_plain = false);
     let unenforced = unenforced_keys(&facts, entry, &keys).into_iter();
     problems.extend(unenforced.map(|it| format!("{it}; a unique lookup vindex would enforce it")));

@@ -14,7 +14,7 @@ use crate::workload::{ColumnId, Usage, Workload};
 const KEYS_PER_TABLE_MAX: usize = 8;
 const FAMILIES_MAX: usize = 16;
 const ROUNDS_MAX: usize = 8;
-/// Columns are of one family if they are equal in at least this share of their transactions.
+/// Two columns are sharded alike (one family) if their values are equal in at least this share of transactions.
 const TIE_MIN: f64 = 0.5;
 /// The minimum ratio of distinct values to rows for a search lookup. Below it, one value is found in most shards.
 const DISTINCT_MIN: f64 = 0.25;
@@ -30,7 +30,7 @@ type Subset = Vec<(usize, Placement)>;
 pub struct Layout {
     pub placements: Vec<Placement>,
     pub score: f64,
-    /// Positions in [`Search::planned`], by statement.
+    /// For each statement of the workload, the index of its plan in [`Search::planned`].
     statements: Vec<usize>,
     transactions: Vec<f64>,
     tables: Vec<f64>,
@@ -148,7 +148,7 @@ impl<'a> Search<'a> {
         for (done, family) in families.iter().enumerate() {
             progress(done, families.len());
             let start = self.changed(&pinned, subset(family));
-            // Tries no other families: most starts would end in the same layout, leaving nothing to compare.
+            // Passes no other column families to try: most starts would then end in the same layout, leaving no choice.
             found.push(self.improved(start, &[]));
         }
         found.push(self.improved(pinned, &[]));

@@ -23,7 +23,7 @@ pub struct Statement {
     pub sql: String,
     pub tables: BTreeSet<usize>,
     pub is_write: bool,
-    /// It names a table that the keyspace does not have, such as a view or a temporary table, so it is not planned.
+    /// The statement names a table that the keyspace lacks, such as a view or temporary table, so it is not planned.
     pub has_unknown_table: bool,
     searched: BTreeSet<ColumnId>,
     joins: Vec<(ColumnId, ColumnId)>,
@@ -32,7 +32,7 @@ pub struct Statement {
 
 #[derive(Debug, Clone)]
 pub struct Transaction {
-    /// How many recorded transactions it stands for.
+    /// The number of recorded transactions that this example represents.
     pub weight: f64,
     pub statements: Vec<usize>,
 }

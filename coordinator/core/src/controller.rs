@@ -51,7 +51,7 @@ use crate::{
 use duties::Occasion;
 use rounds::Rounds;
 
-/// A proposal that is under way.
+/// A Raft proposal whose outcome is not known yet.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Proposal {
     request_id: String,
@@ -109,7 +109,7 @@ impl Core {
         core
     }
 
-    /// Takes over a snapshot's state in place of its own.
+    /// Replaces this member's state with the state from a Raft snapshot.
     ///
     /// # Panics
     /// If the snapshot breaks an invariant, or is older than what this member has applied.
@@ -242,7 +242,7 @@ impl Core {
     fn lead(&mut self, now: Now, effects: &mut Vec<Effect>) {
         self.follow(now);
         self.leading = true;
-        // No tablet has reported to this leader yet, so all replica sets are watched.
+        // No tablet has reported to this leader yet, so all replica sets are checked at every tick.
         for set in self.state.replica_sets.keys() {
             self.rounds.watch(set, true);
         }
@@ -391,7 +391,7 @@ impl Core {
         self.do_duties(now, &set, occasion, effects);
     }
 
-    /// Proposes, unless a proposal about the same record is under way.
+    /// Proposes the changes to Raft, unless a proposal for the same record is still pending.
     fn propose(
         &mut self,
         now: Now,
@@ -461,7 +461,7 @@ impl Core {
     }
 
     fn look_for_mass_failure(&mut self, now: Now) {
-        // Checking the watched sets is enough: a set is watched from the moment its primary stops reporting.
+        // Only the watched replica sets can have a silent primary: a set is watched once its primary stops reporting.
         let watched = self.rounds.watched();
         let silent = watched
             .filter_map(|set| self.state.replica_sets.get(set)?.value.primary.as_ref())

@@ -64,9 +64,9 @@ pub struct Situation<'a> {
     pub set: &'a Versioned<ReplicaSet>,
     /// When this leader first saw the current revision of the record.
     pub since_ms: u64,
-    /// When this leader had found every acknowledged write of the revoked epoch.
+    /// When this leader had located every acknowledged write of the deposed primary on the remaining tablets.
     pub found_ms: Option<u64>,
-    /// Too many primaries are silent at once, so the likelier cause is this coordinator's own connection.
+    /// So many primaries are silent at once that the likelier cause is this coordinator's own network connection.
     pub mass_failure: bool,
 }
 
@@ -159,7 +159,7 @@ pub enum Verdict {
     Wait,
     /// A step is needed but cannot be taken. The text says why, and what would unblock it.
     Blocked(String),
-    /// Commit this record in place of the one that the decision was based on.
+    /// Replace the replica set's record, on which the decision was based, with `record`.
     Commit {
         trigger: Trigger,
         record: Box<ReplicaSet>,
@@ -217,7 +217,7 @@ pub fn decide(situation: &Situation<'_>) -> Verdict {
         return in_phase(situation);
     }
     match restored::ahead(situation) {
-        // A tablet that has promised a higher epoch is ignored for now, and decisions about the others continue.
+        // A tablet that knows a higher epoch than the record is ignored for now; decisions about the others continue.
         Some(Verdict::Blocked(why)) => match in_phase(situation) {
             Verdict::Wait => Verdict::Blocked(why),
             verdict => verdict,
@@ -248,7 +248,7 @@ pub fn generation(state: &State, members: &SetMembers, set: &ReplicaSetName) -> 
         .filter_map(|alias| state.tablets.get(alias))
         .map(|tablet| tablet.revision);
     let shards = members.shards_of(state, set).map(|shard| shard.revision);
-    // Tablets being cloned follow another set's primary, so its record counts. The clone's end writes their own.
+    // A set being cloned follows the source set's primary, so that record counts. Ending the clone writes its own.
     let cloned = crate::log::moves::cloning_into(state, set);
     let source = cloned.and_then(|it| Some(state.replica_sets.get(&it.from)?.revision));
     let newest = record

@@ -54,7 +54,7 @@ pub struct ClusterView<'a> {
     pub status: &'a NodeStatus,
 }
 
-/// Gathers the findings about one subject.
+/// Collects the findings (current problems) about one record, such as a tablet or a replica set.
 struct About<'a> {
     subject: RecordKey,
     set: Option<&'a ReplicaSetName>,

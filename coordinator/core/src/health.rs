@@ -16,18 +16,18 @@ use crate::event::Now;
 
 /// A tablet counts as responding while its report is this recent. Agents report every 200 ms: five may be missed.
 pub const ANSWER_AGE_MS: u64 = 1_000;
-/// An agent that has not reported for this long is silent (class A). Scheduling stalls and one lost packet take less.
+/// An agent that has not reported for this long counts as silent. Scheduling stalls and one lost packet take less.
 pub const SILENCE_MS: u64 = 1_000;
 // By the time that a tablet counts as silent, the ticks must already have marked it as not responding.
 const _: () = assert!(SILENCE_MS >= ANSWER_AGE_MS);
-/// How long agents may take to find a new leader after the old one's host is lost: to notice that, and to try it once
-/// more. A tablet that has not reported by then counts as not responding.
+/// How long agents may take to find a new leader after the old leader's host is lost, including one retry of that host.
+/// A tablet that has not reported by then counts as not responding.
 pub const ARRIVAL_MS: u64 = 2_500;
 /// A longer gap between two ticks means that this coordinator itself was paused, so missing reports prove nothing.
 pub const OWN_STALL_MS: u64 = 300;
-/// The grace period for all tablets after such a pause, because their reports may still be waiting in a socket.
+/// Extra time that tablets get after this coordinator was paused, as their reports may be waiting in a socket.
 const WAKING_MS: u64 = 200;
-/// For this long, an older report is treated as delayed on a former stream, not as coming from a reinstalled host.
+/// For this long, a report with an older epoch or mysqld run counts as delayed, not as from a reinstalled host.
 const LATE_REPORT_MS: u64 = 2_000;
 /// The thresholds at which routers are told of a change in replica lag. Smaller changes are not worth an update.
 const LAG_STEPS_MS: [u64; 8] = [100, 500, 1_000, 2_000, 5_000, 10_000, 30_000, 60_000];
@@ -310,7 +310,7 @@ impl Health {
     }
 }
 
-/// Whether a report is a delayed one: its promised epoch or its incarnation is lower than in the stored report.
+/// Whether a report is a delayed one: it names an older epoch or an older run of mysqld than the stored report.
 fn is_late(before: &TabletHealth, report: &Report, now: Now) -> bool {
     let older =
         report.promised < before.report.promised || report.incarnation < before.report.incarnation;

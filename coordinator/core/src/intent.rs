@@ -319,7 +319,7 @@ pub fn switchover(
     Ok(command(request_id, changes, event))
 }
 
-/// Changes a set's durability policy. Fewer acknowledgements apply at once, more only after a test write has got them.
+/// Changes the durability policy. A lower ack count applies at once, a higher one after a test write reaches it.
 pub fn set_durability(
     state: &State,
     set: &ReplicaSetName,
@@ -339,7 +339,7 @@ pub fn set_durability(
     } = old.durability;
     let acks = acks.unwrap_or(old.raising.map_or(before, |raising| raising.acks));
     let cross_cell = cross_cell.unwrap_or(was_cross_cell);
-    // A weaker policy is also allowed while establishing: the new primary may be waiting for too many acknowledgements.
+    // A weaker policy is also allowed while a new primary opens, as it may be waiting for too many acknowledgements.
     let is_weaker = acks <= before && (was_cross_cell || !cross_cell);
     let may_change = old.phase == Phase::Stable || is_weaker && old.phase == Phase::Establishing;
     if !may_change {

@@ -39,7 +39,7 @@ pub struct Admin {
     node: Handle,
     streams: Arc<Streams>,
     routers: Arc<Routers>,
-    /// Serializes exclusive drains. Drains of two tablets change different records, so they do not conflict in the log.
+    /// Serializes drains that require that no other tablet of the set is drained. The log would see no conflict.
     exclusive_drain: tokio::sync::Mutex<()>,
 }
 
@@ -213,7 +213,7 @@ impl wire::admin_server::Admin for Admin {
         let (streams, status) = (Arc::clone(&self.streams), self.node.status());
         let make = move |core: &Core, id: &str, now| {
             let made = core.leader_view(now).follow(&follow, id);
-            // Unless the request is refused, the password is stored before the commit sends agents desired states.
+            // The followed server's password is stored first, because the commit sends agents desired states.
             made.inspect(|_| streams.passwords.keep(&follow, status.borrow().term))
         };
         answer(self.write(request.request_id, make).await?)

@@ -25,8 +25,8 @@ use crate::node::Handle;
 const RUNNING_PER_CONNECTION_MAX: usize = 128;
 /// The limit of queued calls for one connection.
 const WAITING_PER_CONNECTION_MAX: usize = 64;
-/// The limit of concurrent calls for all connections. It is far below the capacity of the node's queue, so that agents'
-/// reports fit in it and wait only a few iterations of the loop.
+/// The limit of concurrent calls for all connections. It is far below the capacity of the main loop's queue, so that
+/// agents' reports still fit into that queue and wait only a few iterations.
 const RUNNING_MAX: usize = 1_024;
 /// How long a call may wait in the queue before it is refused.
 const TURN_TIMEOUT: Duration = Duration::from_secs(5);

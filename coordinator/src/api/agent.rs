@@ -59,7 +59,7 @@ struct Link {
     status: watch::Receiver<NodeStatus>,
     incoming: Streaming<AgentMessage>,
     outgoing: Outgoing<CoordinatorMessage>,
-    /// Otherwise the agent is of an earlier release.
+    /// Whether the agent can answer the leader's requests. Agents of earlier releases cannot.
     knows_requests: bool,
 }
 
@@ -210,8 +210,8 @@ impl Link {
         Err(error::stopping())
     }
 
-    /// Fails with the reason if the core refuses this tablet. Call it after handing in a report, which is processed
-    /// first.
+    /// Fails with the reason if the core refuses this tablet. Call it after submitting a report: the core processes the
+    /// report before it answers.
     async fn refused(&self, claim: &Claim) -> Result<(), Status> {
         let alias = claim.alias.clone();
         let look = self.service.node.read(false, move |core, _| {

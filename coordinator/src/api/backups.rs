@@ -32,7 +32,7 @@ mod view;
 
 pub use view::of_set;
 
-/// How often a conflicting write is tried. The leader writes the same records, several times when a backup begins.
+/// The most attempts for a write that conflicts. The leader updates the same records several times as a backup begins.
 const CONFLICTS_MAX: usize = 8;
 
 type Answer<T> = Result<Response<T>, Status>;
@@ -75,7 +75,7 @@ impl Backups {
         write(&self.node, request_id, CONFLICTS_MAX, make).await
     }
 
-    /// The id of the backup or restore that a write began.
+    /// Answers with the id of the backup or restore that the committed request started.
     fn begun(written: Written) -> Answer<wire::BegunResponse> {
         let id_of = |key: &RecordKey| match key {
             RecordKey::Backup(_, id) | RecordKey::Restore(_, id) => Some(id.clone()),

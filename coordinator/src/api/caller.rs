@@ -28,7 +28,7 @@ pub struct Call {
     pub reason: Option<String>,
     /// The SQL user on whose behalf a router asks.
     pub user: Option<UserName>,
-    /// The request id and the subject, set once the request has been read.
+    /// The request id and the record that the request is about, set once the request has been read.
     noted: Mutex<(String, String)>,
 }
 
@@ -68,7 +68,7 @@ impl Call {
         identity.is_none_or(|it| it.role == Some(Role::Operator))
     }
 
-    /// The name in the certificate.
+    /// The name in the caller's certificate. Empty without TLS.
     pub fn name(&self) -> &str {
         let identity = self.peer.identity.as_ref();
         identity.map_or("", |identity| &identity.name)
@@ -91,7 +91,7 @@ impl Call {
         *self.noted.lock().unwrap_or_else(PoisonError::into_inner) = (request_id, subject);
     }
 
-    /// Request id and subject.
+    /// The request id and the record that the request is about, for the audit log.
     pub fn noted(&self) -> (String, String) {
         let noted = self.noted.lock().unwrap_or_else(PoisonError::into_inner);
         noted.clone()
@@ -116,7 +116,7 @@ pub fn current() -> Option<Arc<Call>> {
     CALL.try_with(Arc::clone).ok()
 }
 
-/// Whether the call that is served here is a viewer's.
+/// Whether the current caller lacks the operator role, and so is treated as a viewer.
 pub fn is_viewer() -> bool {
     current().is_some_and(|call| !call.is_operator())
 }
@@ -294,7 +294,7 @@ impl Subject for wire::WatchRecordsRequest {
     }
 }
 
-/// The first key and the number of further ones. An invalid key is shown as `?`, and refused later.
+/// Describes record keys as "first and N more". An invalid key is shown as `?`, and refused later.
 fn of_keys(mut keys: impl ExactSizeIterator<Item = Option<wire::RecordKey>>) -> String {
     let Some(first) = keys.next() else {
         return String::new();

@@ -123,7 +123,7 @@ impl Certificates {
 
     async fn await_own_list(&self, id: &RevokedId, is_revoked: bool) {
         if let Some(tls) = &self.tls {
-            // The change is committed, so a delay here is no failure.
+            // Waits for this member's TLS to see the change. A timeout is no failure, as the change is committed.
             let _ = timeout(WAIT_MAX, tls.revoked().wait_until(id.as_str(), is_revoked)).await;
         }
     }

@@ -11,14 +11,14 @@ use super::{
     routers::Routers,
 };
 
-/// Sessions with a younger statement are ignored. It is below `PAUSE`, so the second poll has all waiters of the first.
+/// Ignores statements younger than this. As it is below `PAUSE`, the second poll sees all waiters of the first.
 const WAITING_MS: u64 = 50;
-/// InnoDB refreshes its list of transactions only after 100 ms without a reader.
+/// The pause between two polls. InnoDB refreshes its list of transactions only after 100 ms without a reader.
 const PAUSE: Duration = Duration::from_millis(150);
 /// An agent that answers later than this is left out, so that it does not delay resolving other deadlocks.
 const ANSWER_TIME_MAX: Duration = Duration::from_millis(500);
 
-/// Starts deadlock searches. Only one runs at a time, across all clones.
+/// Starts deadlock searches. All copies of this handle together run only one at a time.
 #[derive(Clone)]
 pub struct DeadlockSearch(Arc<Semaphore>);
 

@@ -21,7 +21,7 @@ const JOIN_PAUSE: Duration = Duration::from_millis(100);
 const CHECK_TIME_MAX: Duration = Duration::from_secs(6);
 /// The time limit grows by one second for every this many bytes of vschema.
 const BYTES_PER_SECOND: usize = 10_000;
-/// The check of DDL may search a table for duplicates, and `vtctl` waits longer for it.
+/// The time limit for checking DDL, which may search a table for duplicates. `vtctl` waits longer for DDL.
 const DDL_CHECK_TIME_MAX: Duration = Duration::from_secs(60);
 
 /// The vschema or DDL change to check.

@@ -25,7 +25,7 @@ const AUDIT: &str = "vt_coordinator::audit";
 
 /// Wraps all services in this middleware.
 pub fn guarded(routes: Routes) -> Routes {
-    // Everything is in one layer, because each layer costs every call an allocation or two.
+    // All checks are in one middleware layer, because each layer costs every call an allocation or two.
     let guard = from_fn_with_state(Admission::default(), guard);
     Routes::from(routes.into_axum_router().layer(guard))
 }

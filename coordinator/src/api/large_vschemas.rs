@@ -40,8 +40,8 @@ fn stamp(state: &State) -> [(usize, Option<Revision>); 4] {
     ]
 }
 
-/// Runs `work` in advance on a copy of the state. The returned function gives that result while the keyspaces, shards,
-/// vschemas and workflows are unchanged, and otherwise runs `work` again. `new_tables` is the size of the request.
+/// Runs `work` in advance on a copy of the state. The returned function reuses the result unless a keyspace, shard,
+/// vschema or workflow has changed; then it runs `work` again. `new_tables` counts the request's tables.
 pub(super) async fn ahead<T, F>(
     node: &Handle,
     new_tables: usize,
@@ -68,7 +68,7 @@ where
     })
 }
 
-/// Writes the command that `build` makes, with the work done [`ahead`].
+/// Writes the command that `build` makes. For a large vschema, [`ahead`] first runs `build` outside the main loop.
 pub(super) async fn write_ahead(
     node: &Handle,
     request_id: String,

@@ -12,7 +12,7 @@ enum Party<'a> {
     Other(&'a str, u64),
 }
 
-/// For each waiting party, the parties that hold the locks that it waits for.
+/// For each session or connection that waits for a lock, the sessions or connections that hold it.
 type Holders<'a> = BTreeMap<Party<'a>, BTreeSet<Party<'a>>>;
 
 /// The sessions and lock waits that all agents reported in one poll.
@@ -53,7 +53,7 @@ pub fn victims<'a>(first: &LockSample, second: &'a LockSample) -> Vec<&'a BusySe
     let lasting = BTreeSet::from_iter(first.waits.iter().map(key));
     let waits = second.waits.iter().filter(|it| lasting.contains(&key(it)));
     let mut holders = holders(sessions.iter().copied(), waits);
-    // A cycle with a statement begun after the first poll waits for the next search, since that may be the youngest.
+    // A statement begun after the first poll may be its cycle's youngest, so that cycle is left to the next search.
     for (index, now) in sessions.iter().enumerate() {
         let before = before.get(&(now.link, now.id));
         if !before.is_some_and(|it| it.time_ms <= now.time_ms && it.connections == now.connections)
@@ -72,7 +72,7 @@ pub fn victims<'a>(first: &LockSample, second: &'a LockSample) -> Vec<&'a BusySe
     victims
 }
 
-/// All parties that `waiter` waits for, directly or indirectly.
+/// All sessions and connections that `waiter` waits for, directly or indirectly.
 fn awaited<'a>(waiter: Party<'a>, holders: &Holders<'a>) -> BTreeSet<Party<'a>> {
     let (mut seen, mut open) = (BTreeSet::new(), vec![waiter]);
     while let Some(party) = open.pop() {

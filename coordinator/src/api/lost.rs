@@ -16,7 +16,7 @@ use super::{
 };
 use crate::node::Handle;
 
-/// The size limit of one piece, well below the message size limit.
+/// The size limit of one chunk of saved lost transactions, well below the gRPC message size limit.
 const PIECE_BYTES_MAX: u32 = 1 << 20;
 
 /// Reads a piece of a tablet's saved lost transactions.

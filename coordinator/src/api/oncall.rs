@@ -152,7 +152,7 @@ impl OnCall {
             next_step: it.next_step.clone(),
             age_ms: found.age_ms(it),
         };
-        // Scripts compare the headline with this text.
+        // Scripts match the wording of this headline, so it must not change.
         let well = || format!("{} is well", if about.is_empty() { "all" } else { about });
         Ok(wire::StatusView {
             headline: findings::headline(found.findings.iter().find(is_wanted))

@@ -9,12 +9,12 @@ use tonic::{Response, Status};
 
 use super::error;
 
-/// One queued message is enough: the next one is only built after it has been sent.
+/// The capacity of a caller's channel. One is enough: a message is only built after the previous one has been sent.
 pub const OUTGOING_MAX: usize = 1;
 /// How long an agent may take to accept a message.
 pub const TAKE_TIME_MAX: Duration = Duration::from_secs(5);
 
-/// Boxed, because a channel allocates 32 slots at once, and thousands of agents and routers have one each.
+/// A queued message. Boxed, as a channel allocates 32 slots at once, and thousands of agents and routers have one each.
 pub type Item<T> = Box<Result<T, Status>>;
 pub type Outgoing<T> = mpsc::Sender<Item<T>>;
 pub type Messages<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;

@@ -1,6 +1,6 @@
-//! The passwords of followed servers. They are in no record, and so in no log, snapshot or backup. The leader that
-//! receives one keeps it in memory and adds it to the desired states of the replica set's agents, which remember it
-//! across a change of leader.
+//! The passwords of the outside MySQL servers that replica sets follow. They are never in a record, log, snapshot or
+//! backup. The leader that receives one keeps it in memory and adds it to the desired states of the replica set's
+//! agents, which remember it across a change of leader.
 
 use std::{
     collections::BTreeMap,
@@ -24,8 +24,8 @@ impl Passwords {
         self.lock().remove(set);
     }
 
-    /// Adds the password to an agent's desired state, if it was given in this term. If it is older, another leader may
-    /// have received a newer one since, which the agents already have.
+    /// Adds the password to an agent's desired state, if it was given in this raft term. A password from an earlier
+    /// term may be outdated: another leader may since have sent the agents a newer one.
     pub fn complete(&self, follow: &mut Follow, term: u64) {
         if let Some((given_in, asked)) = self.lock().get(&follow.set)
             && *given_in == term

@@ -1,5 +1,5 @@
-//! The admin API for transactions that XA PREPARE has left on a primary. Requests go to its agent, as for lost
-//! transactions.
+//! The admin API for transactions that XA PREPARE has left on a primary. Requests go to the primary's agent over its
+//! stream to the leader.
 
 use tonic::{Response, Status};
 use vt_coordinator_core::{Core, event::Now, intent};

@@ -8,10 +8,10 @@ use vt_proto::{
 };
 
 type Caller = oneshot::Sender<AgentAnswer>;
-/// Boxed, because a channel allocates room for many items at once, and thousands of agents have one each.
+/// A request and its caller. Boxed, as a channel allocates many slots at once, and thousands of agents have one each.
 type Call = Box<(AgentRequest, Caller)>;
 
-/// At most `capacity` requests are queued, and as many wait for their answers.
+/// Creates the channel. At most `capacity` requests are queued, and as many wait for their answers.
 pub fn channel(capacity: usize) -> (RequestSender, Requests) {
     let (sender, queued) = mpsc::channel(capacity);
     let waiting = WaitingCallers::new(capacity, Caller::is_closed);
@@ -21,7 +21,7 @@ pub fn channel(capacity: usize) -> (RequestSender, Requests) {
 pub struct RequestSender(mpsc::Sender<Call>);
 
 impl RequestSender {
-    /// None if the queue is full. The receiver fails when the stream ends; the caller needs a timeout of its own.
+    /// Queues a request; None if the queue is full. The receiver fails when the stream ends, but has no timeout.
     pub fn send(&self, request: AgentRequest) -> Option<oneshot::Receiver<AgentAnswer>> {
         let (caller, answer) = oneshot::channel();
         self.0.try_send(Box::new((request, caller))).ok()?;
@@ -29,7 +29,7 @@ impl RequestSender {
     }
 }
 
-/// The stream's end of the channel.
+/// The receiving end of the request channel, used by the task that serves the agent's stream.
 pub struct Requests {
     queued: mpsc::Receiver<Call>,
     waiting: WaitingCallers<Caller>,

@@ -96,7 +96,7 @@ pub const TABLE: &[(&str, Right)] = &[
     ("vitrail.v1.Workflows/ChangeWorkflow", Right::Write),
     ("vitrail.v1.Workflows/SetOnlineDdl", Right::Write),
     ("vitrail.v1.Maintenance/CoordinatorStatus", Right::Read),
-    // Operators only: the backup contains everything that they can see.
+    // Operators only: a topology backup contains everything that an operator can read.
     ("vitrail.v1.Maintenance/BackupTopology", Right::Write),
     ("vitrail.v1.Maintenance/RestoreTopology", Right::Write),
     ("vitrail.v1.Certificates/ListCertificates", Right::Read),

@@ -77,7 +77,7 @@ struct Link {
 }
 
 impl Link {
-    /// Serves until there is a reason to end.
+    /// Serves the router's stream, and returns the status with which it ends.
     async fn run(mut self) -> Result<Infallible, Status> {
         let late =
             |_| Status::deadline_exceeded("timed out waiting for the router's first message");
@@ -114,7 +114,7 @@ impl Link {
         }
     }
 
-    /// The next message; cancelling it loses nothing.
+    /// Receives the router's next message. Cancel-safe.
     async fn next(&mut self) -> Result<router_message::What, Status> {
         let message = self.incoming.message().await?;
         let message =

@@ -1,5 +1,5 @@
-//! The agents that are connected on the routers' stream. A request goes to several of them, and their answers are
-//! returned together.
+//! The registry of agents connected over the `RouterLink` stream. A request goes to several of them, and their answers
+//! are returned together.
 
 use std::{
     collections::BTreeMap,

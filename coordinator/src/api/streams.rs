@@ -30,7 +30,7 @@ const HELD: Duration = Duration::from_secs(3);
 const ASKS_MAX: usize = 16;
 /// The timeout for an agent to read a piece of a file: longer than a busy disk takes, shorter than `vtctl` waits.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(8);
-/// The check of a workflow reads every table of a keyspace. The agent gives up a little sooner.
+/// The timeout for a workflow's check, which reads every table of a keyspace. The agent gives up a little sooner.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(95);
 
 /// Identifies an agent by its host's boot and its mysqld. The data directory's lock allows only one agent per mysqld.

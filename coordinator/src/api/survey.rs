@@ -32,7 +32,7 @@ use crate::{
 
 /// How long a poll's result is reused, so that many users do not cause more polls.
 const FRESH: Duration = Duration::from_secs(1);
-/// The most statements, and the most sessions, that are requested from all routers together and passed on.
+/// The limit on the statements, and on the sessions, that one poll requests from all routers together.
 const ROWS_ASKED_MAX: usize = 10_000;
 const ROWS_MAX: usize = 500;
 
@@ -53,7 +53,6 @@ fn unix_ms() -> u64 {
 }
 
 impl Survey {
-    /// Polls the hosts periodically while the coordinator runs.
     pub async fn keep(self: Arc<Self>, node: Handle, monitor: Arc<Monitor>) {
         let mut steps = interval(Duration::from_millis(STEP_MS));
         steps.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -82,7 +81,7 @@ impl Survey {
         }
     }
 
-    /// Tells the monitor about the hosts. Returns the load of all routers.
+    /// Polls all agents for host facts and passes these to the monitor. Returns the load of all routers.
     pub async fn ask_hosts(&self, monitor: &Monitor) -> Option<RouterLoad> {
         let wanted = Inspect {
             host: true,

@@ -23,10 +23,10 @@ use crate::{
 };
 
 const INTERVAL: Duration = Duration::from_secs(3_600);
-/// The pause before each check for a due audit. It comes first, because a new leader has more urgent work.
+/// The pause before each test of whether an audit is due. It comes first, as a new leader has more urgent work.
 const STEP: Duration = Duration::from_secs(60);
 const KEYSPACE_TIME_MAX: Duration = Duration::from_secs(600);
-/// `vtctl doctor` shows the result of an earlier audit if this one takes longer.
+/// How long `vtctl doctor` waits for a new table audit before it shows the previous result.
 const WAIT_TIME_MAX: Duration = Duration::from_secs(3);
 
 pub struct TableAudit {

@@ -13,7 +13,7 @@ use crate::node::Handle;
 
 #[derive(Default)]
 pub struct Sizes {
-    /// The sums over the shards whose primaries have answered.
+    /// Each table's size, summed over the shards whose primaries have answered.
     pub tables: BTreeMap<String, TableSize>,
     pub is_complete: bool,
 }

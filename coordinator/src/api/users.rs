@@ -20,7 +20,7 @@ use super::{
 };
 use crate::node::Handle;
 
-/// The named user, or all.
+/// Lists the named user, or all users if no name is given.
 pub(super) async fn list(
     node: &Handle,
     request: wire::ListUsersRequest,

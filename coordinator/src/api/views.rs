@@ -53,7 +53,7 @@ pub fn keyspaces(state: &State) -> Vec<wire::KeyspaceView> {
     state.keyspaces.iter().map(view).collect()
 }
 
-/// The named replica set, or all.
+/// The API's view of the named replica set, or of all if no name is given.
 pub fn replica_sets(
     core: &Core,
     now: Now,
@@ -84,7 +84,7 @@ fn replica_set(core: &Core, now: Now, set: &Versioned<ReplicaSet>) -> wire::Repl
     }
 }
 
-/// The named tablet, or all.
+/// The API's view of the tablet with this alias, or of all if none is given.
 pub fn tablets(core: &Core, now: Now, alias: Option<&TabletAlias>) -> Vec<wire::TabletView> {
     let tablets = core.state().tablets.values();
     tablets
@@ -117,7 +117,7 @@ fn tablet(core: &Core, now: Now, tablet: &Versioned<Tablet>) -> wire::TabletView
     }
 }
 
-/// The newest events that were asked for, oldest first.
+/// The newest audit events that match the request, oldest first.
 pub fn events(state: &State, request: &wire::ListEventsRequest) -> wire::ListEventsResponse {
     let limit = match request.limit {
         0 => EVENTS_DEFAULT,

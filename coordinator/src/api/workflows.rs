@@ -45,12 +45,12 @@ use super::{
 };
 use crate::node::{Handle, NodeStatus};
 
-/// How often a conflicting write is tried. The leader's own decisions write the same records.
+/// The most attempts for a write that conflicts, as it may when the leader updates the same workflow records.
 const CONFLICTS_MAX: usize = 8;
-/// How long to wait for a running switch attempt, which takes about a second.
+/// How long to wait for a workflow's running attempt to switch, which takes about a second.
 const ATTEMPT_WAIT_MAX: Duration = Duration::from_secs(4);
 const ATTEMPT_POLL: Duration = Duration::from_millis(20);
-/// The time limit for rechecking unique keys before a switch. `vtctl` waits 10 s for the answer.
+/// The time limit for rechecking unique keys before a schema change switches. `vtctl` waits 10 s for the answer.
 const RECHECK_TIME_MAX: Duration = Duration::from_secs(4);
 /// What agents up to release 0.4.0 say about a statement that carries [`AlterSettings`].
 const SETTINGS_UNKNOWN: &str = "the statement alters no table";
@@ -64,11 +64,11 @@ pub struct Workflows {
     routers: Arc<Routers>,
 }
 
-/// A check for the primary of one replica set.
+/// A request to one replica set's primary to check a planned workflow.
 struct Question {
     set: ReplicaSetName,
     primary: TabletAlias,
-    /// None if the primary's agent is too old.
+    /// The workflow to check. None if the primary's agent is too old.
     order: Option<wire::WorkflowOrder>,
 }
 
@@ -164,7 +164,7 @@ impl Workflows {
         found.map_err(|refusal| error::of_refusal(&refusal))
     }
 
-    /// Asks all primaries and merges their answers. The most expensive method wins.
+    /// Has all primaries check a workflow, and merges their answers. The most expensive schema change method is chosen.
     async fn check(&self, questions: Vec<Question>, needs_room: bool) -> Result<Checked, Status> {
         let mut all = Checked::default();
         for Question {
@@ -182,7 +182,7 @@ impl Workflows {
             let what = What::CheckWorkflow(wire::WorkflowCheck { order });
             let mut checked = match self.streams.ask(&primary, what).await {
                 Err(status) if status.message().ends_with(SETTINGS_UNKNOWN) => Checked {
-                    // `Online` makes the caller try a workflow, which is refused. Otherwise MySQL would block writes.
+                    // With `Online` the caller tries a workflow and gets this error, instead of running blocking DDL.
                     method: Method::Online.into(),
                     problems: vec![format!(
                         "the agent of {primary} is too old to copy a table with the session's settings; upgrade it, or choose the strategy direct"
@@ -230,7 +230,7 @@ impl Workflows {
             .await
     }
 
-    /// Fails if a router is too old: it would send its prepared statements to the first shard after a switch.
+    /// Fails if a router is too old: after a workflow's switch it would send prepared statements to the first shard.
     async fn check_routers(&self) -> Result<(), Status> {
         let answers = definitions::await_routers(&self.routers, 0).await;
         let old = answers
@@ -345,7 +345,7 @@ impl Workflows {
         }
         let (name, wanted, label) = (keyspace.clone(), kind.clone(), request.label.clone());
         let drafting = move |state: &State, now| draft(state, &name, wanted.clone(), now);
-        // Only a new sharding can be drafted in advance, because it reads only the records that `ahead` watches.
+        // Only a sharding can be drafted outside the main loop: it reads only records whose changes `ahead` detects.
         let sharding = match &kind {
             Kind::ShardKeyspace(it) => {
                 Some(ahead(&self.node, it.vschema.len(), drafting.clone()).await?)
@@ -396,7 +396,7 @@ impl Workflows {
         })
     }
 
-    /// Fails unless all routers know the shards' new location, because the old copy is about to lose its protection.
+    /// Fails unless all routers know where a move has put the shards, so that none still uses the old replica set.
     async fn check_routing(&self, name: String) -> Result<(), Status> {
         let revision = self.read(move |core, _| {
             let workflow = intents::known(core.state(), &name)?;
@@ -418,8 +418,8 @@ impl Workflows {
         }
     }
 
-    /// Rows that were written while a change was postponed may repeat a value of its new unique key. Only a duplicate
-    /// refuses the switch: everything else was checked at the start.
+    /// Rechecks a schema change's new unique key before its switch: rows written while it was postponed may be
+    /// duplicates. Only a duplicate refuses the switch; everything else was checked at the start.
     async fn check_unique_again(&self, name: String) -> Result<(), Status> {
         let workflow = self
             .read(move |core, _| intents::known(core.state(), &name).cloned())
@@ -436,7 +436,7 @@ impl Workflows {
         }
     }
 
-    /// Waits for a running switch attempt to end. Requests are refused during one, and a blocked switch keeps retrying.
+    /// Waits for a workflow's running attempt to switch, during which requests are refused. A blocked switch retries.
     async fn await_attempt(&self, name: &str) -> Result<(), Status> {
         let began = Instant::now();
         while began.elapsed() < ATTEMPT_WAIT_MAX {

@@ -55,7 +55,7 @@ where
     } else {
         format!("api-{:032x}", rand::random::<u128>())
     };
-    // The outcome of a longer id cannot be stored, so it is refused before any check that depends on the state.
+    // The outcome of a request with too long an id cannot be stored, so it is refused before the state is read.
     let longest = attempt_id(&request_id, attempts.saturating_sub(1)).len();
     if longest > REQUEST_ID_LENGTH_MAX {
         let excess = longest - REQUEST_ID_LENGTH_MAX;
@@ -96,10 +96,10 @@ where
     ))
 }
 
-/// A plan, and the outcome of its command if it was proposed.
+/// The plan for a write, and the outcome of its command if that was proposed to the log.
 type Proposed = (Plan, Option<Result<Revision, WriteError>>);
 
-/// Plans from this member's local state, and proposes in the same iteration of its loop.
+/// Plans a write from this member's local state, and proposes it in the same iteration of the main loop.
 async fn propose<F>(node: &Handle, attempt: Attempt, make: F) -> Result<Proposed, Status>
 where
     F: Fn(&Core, &str, Now) -> Result<Command, Refusal> + Send + 'static,
@@ -118,7 +118,7 @@ where
     Ok((plan?, outcome))
 }
 
-/// Plans with what the group confirms to be the newest state, then proposes.
+/// Plans a write from a linearizable read of the state, then proposes it.
 async fn propose_confirmed<F>(
     node: &Handle,
     mut attempt: Attempt,
@@ -168,7 +168,7 @@ pub(super) fn within_format(
     intent::within_format(core.state(), core.health(), understood, command)
 }
 
-/// Each attempt has its own request id, because a conflict is remembered under the id that had it.
+/// The request id for one attempt. Each needs its own, because a retry with the same id gets the stored conflict.
 fn attempt_id(request_id: &str, attempt: usize) -> String {
     match attempt {
         0 => request_id.to_owned(),

@@ -7,7 +7,7 @@ use vt_tls::{files::TlsFiles, listen::Limits};
 
 use super::{Section, check_path};
 
-/// `[tls]`, `plaintext` and `[limits]`.
+/// The settings from `[tls]`, `plaintext` and `[limits]` in the configuration file.
 pub(super) struct Security {
     /// None without TLS.
     pub tls: Option<TlsFiles>,

@@ -12,7 +12,7 @@ use super::{
     view::{Page, View},
 };
 
-/// The title, the command, and what the form shows.
+/// A confirmation page's title, the equivalent `vtctl` command, and the form's contents.
 type Question = (String, String, Markup);
 
 pub fn page(view: &View<'_>, action: &str) -> Option<Page> {

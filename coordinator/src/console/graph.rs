@@ -14,7 +14,7 @@ const HEIGHT: usize = 64;
 const LEFT: usize = 58;
 const ABOVE: usize = 8;
 const BELOW: usize = 18;
-/// The width stands for at least five minutes, so that two points do not look like a trend.
+/// The time axis spans at least this many samples (five minutes), so that two points do not look like a trend.
 const STEPS_MIN: usize = 20;
 const TOOLTIPS: usize = 20;
 
@@ -34,7 +34,7 @@ impl Unit {
         or_dash(value.map(self.0))
     }
 
-    /// The lowest round number that is at least `most`, and has a whole number as its half.
+    /// The top of the y axis: the lowest round number that is at least `most` and whose half is a whole number.
     fn top(self, most: f64) -> f64 {
         let powers = (0..6).map(|it| self.1.powi(it));
         let round = [2.0, 4.0, 10.0, 20.0, 40.0, 100.0, 200.0, 400.0, 1_000.0];

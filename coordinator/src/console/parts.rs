@@ -60,7 +60,7 @@ pub fn statement(text: &str) -> Markup {
     html! { code { (short) @if short.len() < text.len() { "…" } } }
 }
 
-/// `columns` are separated by `|`; `cells` is called only for the rows that are shown.
+/// Renders a table. `columns` has the headings, separated by `|`; `cells` is called only for the rows shown.
 pub fn table<T>(
     title: &str,
     columns: &str,

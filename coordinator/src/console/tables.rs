@@ -14,7 +14,7 @@ use super::{
     view::View,
 };
 
-/// A list of tables begins after one of these keywords, and ends at one of `AFTER_TABLES`.
+/// In SQL, a list of tables begins after one of these keywords, and ends at one of `AFTER_TABLES`.
 const BEFORE_TABLES: [&str; 4] = ["FROM", "JOIN", "UPDATE", "INTO"];
 const AFTER_TABLES: [&str; 12] = [
     "WHERE", "SET", "ON", "USING", "SELECT", "VALUES", "GROUP", "HAVING", "ORDER", "LIMIT",

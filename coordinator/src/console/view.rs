@@ -37,8 +37,8 @@ impl Visitor {
     }
 }
 
-/// `found` and `activity` have only what the visitor may see. Text from the state passes through [`View::private`],
-/// [`View::sql`] or [`View::event`].
+/// The data for rendering a page. `found` and `activity` are already redacted for the visitor; text from the topology
+/// must pass through [`View::private`], [`View::sql`] or [`View::event`].
 pub struct View<'a> {
     pub sight: ClusterView<'a>,
     pub found: &'a CurrentFindings,

@@ -12,7 +12,7 @@ use vt_proto::{
 pub const STEP_MS: u64 = 15_000;
 pub const POINTS_MAX: usize = 240;
 
-/// One figure over time. A point is the upper half of an `f32`: two to three digits, and 13 MB for 10,000 tablets.
+/// A time series. Points keep the upper 16 bits of an `f32` (2 to 3 digits), so 10,000 tablets need only 13 MB.
 #[derive(Debug, Default)]
 pub struct Series(VecDeque<u16>);
 

@@ -13,16 +13,16 @@ use vt_proto::{
     wire::HostFacts,
 };
 
-/// The HTTP port assumed for an agent that has not reported its own, unless all other agents use the same one.
+/// The HTTP port assumed for an agent that has not reported its own, unless all other agents agree on another.
 const AGENT_PORT: &str = "15201";
-/// How long a silent router without a tablet stays a target, so that its absence raises an alert. It has no record.
+/// How long a silent router without a tablet stays a Prometheus target, so that its absence raises an alert.
 const ROUTER_KEPT_MS: u64 = 3_600_000;
 
 /// The HTTP addresses that agents have reported to this leader.
 #[derive(Default)]
 pub struct Targets {
     tablets: BTreeMap<TabletAlias, String>,
-    /// By URL: the cell, and when it last answered.
+    /// Routers without a tablet, by URL: each one's cell, and when it last answered.
     routers: BTreeMap<String, (String, u64)>,
 }
 
@@ -33,7 +33,7 @@ fn group(url: &str, mut labels: Value) -> Value {
 }
 
 impl Targets {
-    /// `name` is a tablet's alias, or the address of a router without one.
+    /// Records an agent's HTTP address. `name` is its tablet's alias or, without a tablet, its router's address.
     pub fn note(&mut self, name: &str, facts: Option<&HostFacts>, unix_ms: u64) {
         let Some(facts) = facts.filter(|it| !it.http_url.is_empty()) else {
             return;
@@ -48,7 +48,7 @@ impl Targets {
         }
     }
 
-    /// Every tablet of the topology is listed, also one that is down.
+    /// The agents' Prometheus targets. Every tablet of the topology is listed, even if it is down.
     pub fn agents(&mut self, state: &State, unix_ms: u64) -> Value {
         self.tablets
             .retain(|alias, _| state.tablets.contains_key(alias));

@@ -1,5 +1,5 @@
-//! Recent record changes for watchers: one shared window, which each reads from its own position. Nothing is stored per
-//! watcher, so a slow one costs only its position.
+//! Recent record changes for watchers: one shared buffer, which each reads from its own position. Nothing is queued per
+//! watcher, so a slow one uses no extra memory.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
@@ -28,7 +28,7 @@ impl Changes {
         self.newest.subscribe()
     }
 
-    /// The first `max` changes after a revision. None if some of them have left the window.
+    /// The first `max` changes after a revision. None if some of them have been dropped from the buffer.
     pub fn after(&self, revision: Revision, max: usize) -> Option<Vec<Arc<Entry>>> {
         let window = self.lock();
         let entries = window.after(revision)?;

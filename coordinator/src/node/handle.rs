@@ -25,11 +25,11 @@ pub use vt_coordinator_core::consensus::member::{
 
 /// The capacity of the node's request queue. The loop takes requests in batches, so a full queue means overload.
 pub(super) const REQUESTS_MAX: usize = 4_096;
-/// The capacity of the queue for members' messages. If it is full, the node is behind by more than its peers' windows.
+/// The capacity of the queue for raft messages. It exceeds what the peers' in-flight limits normally allow.
 const INBOX_MAX: usize = 4_096;
-/// The timeout of a write: a little longer than the member's own.
+/// The timeout of a write: a little longer than the raft member's internal timeout.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(7);
-/// The timeout of a read: a little longer than the member's own.
+/// The timeout of a read: a little longer than the raft member's internal timeout.
 const READ_TIMEOUT: Duration = Duration::from_secs(6);
 
 /// A closure that runs in the node's loop, and gets its state or a read error.
@@ -71,7 +71,7 @@ pub(super) enum Request {
     Relayed(Arc<RoutingSnapshot>),
 }
 
-/// The callers awaiting the member's answers, by token. It stays small: each token is answered once, in bounded time.
+/// The callers that await a read or write, by request token. It stays small: each is answered once, in bounded time.
 #[derive(Default)]
 pub(super) struct Waiting {
     last_token: u64,
@@ -347,12 +347,12 @@ impl Handle {
         drop(self.requests.send(Request::Relayed(snapshot)).await);
     }
 
-    /// Watches whether this member has been without a leader for too long. The relay sets it.
+    /// Watches whether this member has been without a leader for too long. The task that relays routing sets the flag.
     pub fn lost(&self) -> watch::Receiver<bool> {
         self.lost.subscribe()
     }
 
-    /// The sender for [`Self::lost`].
+    /// The sender with which the routing relay reports that this member has been without a leader for too long.
     pub fn say_lost(&self) -> watch::Sender<bool> {
         self.lost.clone()
     }

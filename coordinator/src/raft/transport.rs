@@ -23,7 +23,7 @@ const STREAM_MAX: usize = 16;
 const PAUSE_MIN: Duration = Duration::from_millis(50);
 const PAUSE_MAX: Duration = Duration::from_millis(500);
 
-/// How many recently removed members still get answers. Each costs a connection that may never succeed again.
+/// How many recently removed members still get raft messages. Each costs attempts to connect that may never succeed.
 const REMOVED_MAX: usize = 2;
 
 /// The queues of outgoing messages to the other members.
@@ -53,8 +53,8 @@ impl Outbox {
         }
     }
 
-    /// Keeps a connection to each of these members, and to the most recently removed ones, which exit once their
-    /// removal is confirmed to them.
+    /// Keeps a connection to each of these members. The most recently removed members keep theirs too, so that they
+    /// learn of their removal and exit.
     pub fn set_members(&mut self, members: &BTreeMap<u64, String>) {
         self.queues.retain(|id, queue| match members.get(id) {
             Some(address) => *address == queue.address,

@@ -64,7 +64,7 @@ fn life() -> Vec<Batch> {
         entries(1..=5, 1),
         Batch::default(),
         voted(2),
-        // Another leader replaces the tail, also by a shorter one.
+        // A new leader overwrites the end of the log, here with fewer entries.
         entries(4..=30, 2),
         entries(20..=22, 3),
         compacted(10, 100_000),
@@ -146,7 +146,7 @@ fn the_directory_of_another_member_is_refused() {
     let mut storage = open(directory.path());
     assert_eq!(storage.identity().directory_id, fresh.directory_id);
     assert_eq!(storage.identity().cluster_id.as_deref(), Some("demo-1"));
-    // A directory can be bound to a newer group of the same cluster, but never to an older one.
+    // A directory can be rebound to a group restored later from the same cluster, but never to an earlier one.
     storage.bind("demo-1.7").unwrap();
     drop(storage);
     let mut storage = open(directory.path());

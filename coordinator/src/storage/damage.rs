@@ -259,7 +259,7 @@ fn first_snapshot() -> Batch {
 }
 
 #[test]
-fn a_directory_whose_sled_has_lost_its_writes_is_not_taken_for_a_new_one() {
+fn a_directory_whose_sled_database_lost_its_writes_is_not_mistaken_for_a_new_one() {
     for written in [first_snapshot(), batch(1)] {
         let directory = tempfile::tempdir().unwrap();
         let (live, early) = (

@@ -1,4 +1,4 @@
-//! A member's data directory: the log in segment files, and the snapshot that it continues in sled.
+//! A member's data directory: the Raft log in segment files, and the snapshot that precedes it in sled.
 //!
 //! It contains `lock`, `raft/` (sled: the member's identity, snapshots) and `log/` (segments, and how far they were
 //! acknowledged). A log record names its snapshot, so one write to the log changes both atomically.
@@ -25,7 +25,7 @@ use super::{
 /// The old format that kept the log in sled. It is converted at startup.
 const FORMAT_IN_SLED: u32 = 1;
 const LOG: &str = "log";
-/// The log's folder name until the directory's label has been written.
+/// The temporary name of the log's folder, until the directory's format and identity have been written.
 const NEW_LOG: &str = "log.new";
 const SLED: &str = "raft";
 
@@ -87,8 +87,8 @@ impl DiskStorage {
         })
     }
 
-    /// Like [`Self::open`], but the identity lacks a cluster only if nothing was ever stored. A member without a cluster
-    /// may form a new one, which would overwrite the log.
+    /// Like [`Self::open`], but recovers a missing cluster id if anything was ever stored. A member without a cluster
+    /// id may form a new cluster, which would overwrite the log.
     pub fn open_checked(data_dir: &Path, member_id: u64) -> Result<Self, StorageError> {
         let mut storage = Self::open(data_dir, member_id)?;
         if storage.identity.cluster_id.is_some() {
@@ -96,7 +96,7 @@ impl DiskStorage {
         }
         let stored = storage.load()?;
         if stored != Stored::default() {
-            // A first start or a restore may have crashed after writing its snapshot and before writing its label.
+            // A first start or a restore may have crashed after writing its snapshot and before storing the cluster id.
             let state = stored
                 .snapshot
                 .and_then(|it| codec::decode_state(&it.data).ok());
@@ -113,7 +113,7 @@ impl DiskStorage {
         &self.identity
     }
 
-    /// Binds the directory to a cluster permanently. Only a newer group of the same cluster may replace the binding.
+    /// Stores the directory's cluster id. It can be replaced only by the id of a later restore of the same cluster.
     pub fn bind(&mut self, cluster_id: &str) -> Result<(), StorageError> {
         match &self.identity.cluster_id {
             Some(bound) if bound == cluster_id => Ok(()),
@@ -221,7 +221,7 @@ impl DiskStorage {
     }
 
     fn remove_other_snapshots(&self, name: SnapshotName) {
-        // This runs before the next snapshot is written. If it fails, the next snapshot's cleanup removes the rest.
+        // Removes older snapshots before the next is written. If that fails, the next cleanup removes them.
         drop(self.sled.begin(move |tree| tree.remove_others(&name)));
     }
 
@@ -394,7 +394,7 @@ impl At {
         }
     }
 
-    /// Brings the directory to the current format: labels a new one, converts an older one, or finishes after a crash.
+    /// Brings the directory to the current format: initializes it, converts it, or finishes a step cut by a crash.
     fn prepare(&self, sled: &Contained, label: Label) -> Result<Label, StorageError> {
         let has_log = self.data_dir.join(LOG).exists();
         let lost = |file: &str, what: &str| self.damaged(self.data_dir.join(file), what.to_owned());
@@ -438,7 +438,7 @@ impl At {
         })
     }
 
-    /// Writes the log to a temporary folder, then the label that makes it valid, and then renames the folder.
+    /// Writes the log to a temporary folder, then stores the format and identity in sled, then renames the folder.
     fn begin(&self, sled: &Contained, old: Label, stored: &Stored) -> Result<Label, StorageError> {
         let label = Label {
             format: Some(log::FORMAT),

@@ -36,7 +36,7 @@ pub(super) struct Sizes {
 }
 
 pub(super) const SIZES: Sizes = Sizes {
-    // Several times the log that a member keeps after its snapshot. A larger record enlarges its segment.
+    // The segment size: several times the log that is kept after a snapshot. A larger record enlarges its segment.
     segment_bytes: 16 << 20,
     // A segment grows by this many zeros at once, so that thousands of small commits share one flush of its size.
     growth_bytes: 1 << 20,
@@ -155,7 +155,7 @@ impl Log {
         &self.situation
     }
 
-    /// Writes one record and flushes it. After an error nothing has changed, and the same or more can be written again.
+    /// Writes one record and flushes it. After an error the log is unchanged, and the write may be retried or extended.
     pub(super) fn append(&mut self, record: &LogRecord, entries: &[RaftEntry]) -> io::Result<()> {
         let mut buffer = std::mem::take(&mut self.buffer);
         let outcome = self.append_with(&mut buffer, record, entries);

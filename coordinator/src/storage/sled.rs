@@ -68,7 +68,7 @@ pub(super) struct Tree {
     tree: ::sled::Db,
     /// The file that sled writes, opened once more to flush it.
     file: File,
-    /// Where sled puts large nodes. It still does when it rewrites the larger pieces of an earlier release.
+    /// sled's folder for large tree nodes. It is still used when sled rewrites the larger values of an earlier release.
     blobs: PathBuf,
 }
 

@@ -33,7 +33,7 @@ impl Stores {
     pub(super) async fn collect_and_check(&self, set: &ReplicaSetName) -> anyhow::Result<()> {
         let mut sum = TendStoreResponse::default();
         let collected = Box::pin(self.collect(set, false, &mut sum)).await;
-        // The check is skipped while a backup is being written, which would seem to have lost its manifest.
+        // The check is skipped while a backup is being written, because its manifest would seem to be missing.
         if collected.as_ref().is_err_and(|it| it.is::<Busy>()) {
             return collected;
         }
@@ -79,7 +79,7 @@ impl Stores {
                 (coverage.from_ms, coverage.until_ms, gap);
         }
         for backup in ledger.backups.iter().filter(|it| it.is_usable()) {
-            // A backup that ran during a failover looks diverged until the archive has passed its time.
+            // A backup made during a failover seems diverged from the archive until the archive extends past it.
             let is_passed = coverage.until_ms > Some(backup.time_ms() + MINUTE_MS);
             let why = if !manifests.iter().any(|it| it.id == backup.id) {
                 "its manifest is missing or damaged"
@@ -125,7 +125,7 @@ impl Stores {
         Ok(())
     }
 
-    /// Lists everything anew, looks for missing and damaged objects, and adds what it finds to `sum`.
+    /// Checks a set's store for missing and damaged objects, without cached listings, and adds the results to `sum`.
     pub async fn check(
         &self,
         set: &ReplicaSetName,
@@ -188,7 +188,7 @@ impl Stores {
         if dry_run {
             return sweep(&ledger, &self.catalog, true, sum).await;
         }
-        // The collection ends well before backups may start again, even by another leader's clock.
+        // Garbage collection uses half the time for which it blocks backups, in case a new leader's clock differs.
         let deadline = Instant::now() + Duration::from_millis(COLLECT_MS_MAX / 2);
         if !self.note(&ledger, Finding::CollectionBegins).await? {
             return Err(Busy(set.clone()).into());

@@ -16,8 +16,8 @@ use vt_wire::{
     },
 };
 
-/// Whether the index shows a decision or a receipt, or does not show all that the transaction did. The end of a branch
-/// and a compressed transaction have no tables there.
+/// Whether an archived transaction may be a step of an atomic commit: its index entry names the decisions table, or may
+/// be incomplete. XA COMMIT, XA ROLLBACK and compressed transactions have no tables in the index.
 pub fn may_be_mark(transaction: &Transaction) -> bool {
     let is_decisions = |name: &String| name.split_once('.') == Some((SCHEMA, DECISIONS));
     transaction.tables.iter().any(is_decisions)
@@ -25,11 +25,11 @@ pub fn may_be_mark(transaction: &Transaction) -> bool {
         || transaction.tables.is_empty() && transaction.statement.is_empty()
 }
 
-/// Finds the marks in the archived segments of one replica set, which must be given in order.
+/// Finds the steps of atomic commits in one replica set's archived segments, which must be given in order.
 #[derive(Default)]
 pub struct Finder {
     marks: Vec<(GtidSet, Mark)>,
-    /// The first transaction that could not be read. It may be a mark.
+    /// The first transaction that could not be read. It may be a step of an atomic commit.
     unreadable: Option<(GtidSet, Malformed)>,
     seen: GtidSet,
     reader: StreamReader,
@@ -158,7 +158,7 @@ impl Finder {
             return Ok(());
         };
         rows.each_partial_image(table, |row| {
-            // Receipts and the rows of rolled-back transactions have no participants, and are skipped.
+            // Rows without participants are no commit decisions (they note a branch or a rollback).
             if let [Some(id), Some(sets), ..] = row
                 && !sets.is_empty()
             {
@@ -185,8 +185,8 @@ mod tests {
 
     use super::*;
 
-    /// MySQL 9.7 wrote a prepare with its receipt, a decision and an XA COMMIT for each of the commits 1 to 4. Their row
-    /// images are FULL, MINIMAL, NOBLOB and MINIMAL, and the last two are compressed.
+    /// A binary log of MySQL 9.7 with the XA PREPARE, decision row and XA COMMIT of each of four atomic commits. Their
+    /// row images are FULL, MINIMAL, NOBLOB and MINIMAL, and the last two are compressed.
     const LOG: &[u8] = include_bytes!("marks/commits.binlog");
 
     fn gtids(numbers: impl std::fmt::Display) -> GtidSet {
@@ -236,7 +236,7 @@ mod tests {
     }
 
     #[test]
-    fn atomic_commit_marks_are_found_with_any_row_image_and_in_compressed_transactions() {
+    fn atomic_commit_steps_are_found_with_any_row_image_and_in_compressed_transactions() {
         let steps = [
             XaStep::Prepare {
                 decider: "a".parse().unwrap(),

@@ -19,14 +19,14 @@ use super::{
 
 /// The time limit of a statement search. It is below that of the whole plan, so the search can report its progress.
 const SEARCH_LIMIT: Duration = Duration::from_secs(45 * 60);
-/// How long a backup may be ahead of the archive: write probes are archived after a minute, and clocks may differ.
+/// How long a backup may be ahead of the archive: heartbeat writes are archived after a minute, and clocks may differ.
 const NEW_BACKUP_MS: u64 = 5 * MINUTE_MS;
 
 /// Where a restore ends.
 #[derive(Clone, Debug)]
 pub enum Aim {
     At(Moment),
-    /// Before the newest statement with this text.
+    /// The restore stops before the newest statement that contains this text.
     Find(String),
 }
 
@@ -58,7 +58,7 @@ pub async fn plan(
 }
 
 impl Ledger {
-    /// The transactions that the plan needs and that may not be archived yet, such as write probes.
+    /// The transactions that the restore needs and that may not be archived yet, such as heartbeat writes.
     pub async fn needed_from_archive(
         self,
         aim: Aim,
@@ -186,7 +186,7 @@ impl Ledger {
         })
     }
 
-    /// Plans from a usable backup. The store does not know which failed their test restore or will soon be deleted.
+    /// Plans a restore from a backup that is not damaged or expired, which only the records know, not the store.
     async fn plan_with_usable(
         &self,
         store: &Store,

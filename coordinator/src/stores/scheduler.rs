@@ -61,13 +61,13 @@ struct TaskSchedule {
 struct Scheduler {
     turns: BTreeMap<StoreTask, TaskSchedule>,
     running: JoinSet<(StoreTask, anyhow::Result<()>)>,
-    /// Up to this revision the records had no store.
+    /// The last revision at which the topology had no backup store.
     idle_at: Option<Revision>,
-    /// The number of deleted replica sets. On a change their metrics are removed, or their backups would seem overdue.
+    /// The number of deleted replica sets. When it changes, their metrics are removed, so no backup seems overdue.
     deleted_sets: usize,
 }
 
-/// Runs as long as the coordinator does.
+/// Schedules the stores' maintenance tasks while this member is the leader. Runs until the coordinator stops.
 pub async fn keep(stores: Arc<Stores>, metrics: Arc<Metrics>) {
     let mut scheduler = Scheduler::default();
     loop {

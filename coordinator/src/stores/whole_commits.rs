@@ -20,7 +20,7 @@ use super::{
 pub struct Draft {
     pub store: Store,
     pub plan: Plan,
-    /// The archiver has reported that it lacks no write up to this time. 0: unknown.
+    /// The binary log archiver has reported that all writes up to this time are archived. 0: unknown.
     pub fresh_us: u64,
 }
 
@@ -42,7 +42,7 @@ pub struct Agreement {
     pub accepts_partial_commits: bool,
 }
 
-/// The change to a plan that keeps atomic commits whole.
+/// The change to a restore plan that keeps it from restoring only a part of an atomic commit.
 #[derive(Debug, Default)]
 pub struct Adjustment {
     pub target: Option<GtidSet>,
@@ -113,7 +113,7 @@ impl Draft {
             .added
             .iter()
             .fold(target, |all, at| all.union(&gtids[*at]));
-        // A branch prepared in the backup itself cannot be left out. The agent will ask the deciding replica set.
+        // An XA transaction already prepared in the backup stays. The agent asks the deciding set how to end it.
         let left_out = cut
             .left_out
             .iter()
@@ -128,27 +128,27 @@ impl Draft {
 
 type BySet<T> = BTreeMap<ReplicaSetName, T>;
 
-/// The marks in the archives around the end points of the drafts.
+/// The steps of atomic commits found in the archives around the points at which the planned restores end.
 #[derive(Default)]
 struct Reading {
     logs: BySet<Log>,
-    /// The GTIDs of the marks in `logs`.
+    /// The GTID of each atomic commit step in `logs`.
     gtids: BySet<Vec<GtidSet>>,
 }
 
 struct Search<'a> {
     aim: &'a Aim,
     scope: Scope,
-    /// The drafts of the requested replica sets, and of those that share commits with them.
+    /// The restore plans of the requested replica sets, and of those that share atomic commits with them.
     drafts: BySet<Draft>,
     ledgers: BySet<Ledger>,
-    /// The reasons why a commit may be restored only in part.
+    /// The reasons why an atomic commit may be restored on only some of its replica sets.
     doubts: BTreeSet<String>,
     unavailable: BySet<String>,
 }
 
-/// The adjustments for the requested replica sets in `drafts`. Fails if a commit may be restored in part, unless that
-/// is accepted.
+/// Adjusts the restore plans in `drafts` so that each atomic commit is restored everywhere or nowhere. Fails if one may
+/// be restored in part, unless the operator accepts that.
 pub async fn adjustments(
     drafts: BySet<Draft>,
     agreement: Agreement,
@@ -207,7 +207,7 @@ impl Search<'_> {
         for set in asked {
             let (gtids, log) = (&reading.gtids[set], &reading.logs[set]);
             let adjustment = self.drafts[set].adjustment(gtids, log, &cuts[set]).await?;
-            // The archive of an exact restore may also lack the branch of a commit that another replica set has decided.
+            // An exact restore also splits an atomic commit if any other replica set's restore had to end earlier.
             let is_amid = adjustment.target.is_some()
                 || cuts
                     .iter()
@@ -221,7 +221,7 @@ impl Search<'_> {
         Ok(all)
     }
 
-    /// Reads the marks in this time window. None if the archives have none there.
+    /// Reads the steps of atomic commits in this time window. None if the archives have none there.
     async fn read(&mut self, window: (u64, u64)) -> anyhow::Result<Option<Reading>> {
         let (mut excerpts, mut may_have_marks) = (BySet::new(), false);
         for (set, draft) in &self.drafts {
@@ -229,7 +229,7 @@ impl Search<'_> {
             may_have_marks = may_have_marks || excerpt.has(&draft.store, may_be_mark).await?;
             excerpts.insert(set.clone(), excerpt);
         }
-        // All archives are read or none, because the index does not show a prepare without a receipt.
+        // All archives are read or none, because an archive's index does not reveal every XA PREPARE.
         let mut reading = Reading::default();
         if may_have_marks {
             for (set, draft) in &self.drafts {
@@ -245,7 +245,7 @@ impl Search<'_> {
                 self.doubts
                     .insert(format!("the archive of {set} lacks {}", excerpt.missing));
             }
-            // If an archive has no marks, a short unarchived gap after it is accepted, but not a much newer backup.
+            // Without atomic commits, the archive may end shortly before the backup, or any time for `Exact`.
             let allowed_us = match self.scope {
                 _ if has_marks => 0,
                 Scope::Exact => u64::MAX,
@@ -260,7 +260,7 @@ impl Search<'_> {
         Ok(has_marks.then_some(reading))
     }
 
-    /// Adds drafts for the replica sets that the marks name. Returns whether any was added.
+    /// Plans restores for the other replica sets that take part in the commits found. Returns whether any was added.
     async fn add_related(&mut self, reading: &Reading, end_us: u64) -> bool {
         let known = self.drafts.len();
         let marks = Vec::from_iter(reading.logs.values().flat_map(|it| &it.marks));
@@ -272,7 +272,7 @@ impl Search<'_> {
                         Err(error) => drop(self.unavailable.insert(set.clone(), error.to_string())),
                     }
                 }
-                // A keyspace's restore does not need branches outside the keyspace, but it does need the decisions.
+                // A keyspace's restore needs no participants outside the keyspace, but it needs the commit decisions.
                 let is_outside =
                     self.scope == Scope::Keyspace && matches!(mark.step, XaStep::Decision { .. });
                 if let Some(why) = self.unavailable.get(set).filter(|_| !is_outside) {
@@ -302,7 +302,7 @@ async fn related(ledger: Option<Ledger>, aim: &Aim, end_us: u64) -> anyhow::Resu
     };
     let plan = store.plan(&prefix, &moment, None).await?;
     let draft = ledger.drafted(store, plan);
-    // A stalled archive is an error, or it would move the other restores back to its end.
+    // A stalled archive is an error; otherwise the other replica sets would be restored only up to its end.
     let is_stuck = draft.plan.next.is_none()
         && matches!(moment, Moment::Time { unix_us } if draft.span_us().0 + 2 * MARGIN_US < unix_us);
     anyhow::ensure!(!is_stuck, "its archive ends before that time");

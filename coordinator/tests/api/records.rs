@@ -301,7 +301,7 @@ async fn a_watch_filtered_by_kind_gets_only_records_of_that_kind() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_slow_reader_skips_to_the_newest_state() {
-    /// Enough writes to exceed the window and all transport buffers together.
+    /// Enough writes to overflow the buffer of recent changes and all transport buffers together.
     const WRITES: usize = 160;
     let group = Group::start().await;
     let mut client = group.shop().await;

@@ -66,8 +66,8 @@ fn vschema(table: &str, request_id: &str) -> Ask {
     })
 }
 
-/// Requests that are refused now but would be valid after [`turn`], with their error codes. `commerce` is that
-/// keyspace's revision.
+/// Requests that are refused now but would be valid after the topology changes in [`turn`], with their error codes.
+/// `commerce` is the revision of the keyspace of that name.
 fn late(commerce: u64, address: &str) -> Vec<(Ask, Code)> {
     let schema = ApplySchemaRequest {
         keyspace: "late".to_owned(),

@@ -1,4 +1,4 @@
-//! The leader's requests to a tablet, in the form that its agent understands.
+//! Tests that the leader sends requests to a tablet in the form that its agent's release understands.
 
 use super::*;
 

@@ -247,7 +247,7 @@ async fn followers_name_the_leader() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn one_member_alone_is_a_group() {
+async fn a_single_member_group_keeps_its_writes_across_a_restart() {
     let mut group = Group::start(1).await;
     group.write(create("a")).await;
     group.kill(1).await;

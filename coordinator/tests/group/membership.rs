@@ -1,5 +1,5 @@
-//! Operators and real processes: a group grows, loses a member and replaces it, shrinks, is backed up, restored, and
-//! recovered after its majority is lost.
+//! Tests with real processes: a coordinator group grows, loses a member and replaces it, shrinks, is backed up,
+//! restored, and recovered after its majority is lost.
 
 use std::{
     collections::BTreeMap,
@@ -188,7 +188,7 @@ impl Members {
         .await;
     }
 
-    /// Writes a cell, to be looked for later.
+    /// Creates a cell record with this name, so that the test can later check that the write survived.
     async fn write(&self, name: &str) {
         let cell = wire::Cell {
             name: name.to_owned(),

@@ -102,7 +102,7 @@ impl Drop for Processes {
     }
 }
 
-/// Asks one member after the other until one answers.
+/// A client that tries one coordinator after another until one answers.
 #[derive(Clone)]
 struct Client {
     addresses: Vec<SocketAddr>,

@@ -65,7 +65,7 @@ pub struct Client {
     next: usize,
 }
 
-/// What to do after a failed attempt.
+/// What to do after a failed attempt to call a coordinator.
 enum Verdict {
     /// Retry at this address, which is the leader's.
     Follow(String),
@@ -257,7 +257,7 @@ fn judge(address: &str, status: &Status) -> Verdict {
     if let Some(leader) = text(LEADER_KEY).filter(|leader| !leader.is_empty()) {
         return Verdict::Follow(leader.to_owned());
     }
-    // A status with a source was made on this side: the connection broke.
+    // A status with a source error was created by the client, not the server: the connection broke.
     let broken = status.source().is_some();
     let late = matches!(
         status.code(),

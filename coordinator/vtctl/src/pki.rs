@@ -253,7 +253,7 @@ impl Pki {
                 .next("give another CA, or omit --ca-cert and --ca-key to generate a new one")
                 .into());
         }
-        // Files copied between these two steps trust both CAs, and have a certificate signed by the old one.
+        // Files copied to a host between the next two lines are valid: both CAs trusted, certificate from the old CA.
         self.spread(&format!("{}{old}", with_newline(fresh.certificate())))?;
         self.install(fresh)
     }

@@ -69,7 +69,7 @@ impl Progress {
         }
     }
 
-    /// Like `step`, but rate-limited, for a counter that changes constantly. A log gets only an occasional line.
+    /// Updates the progress text at a limited rate, for a counter that changes often. A log gets few lines.
     pub fn count(&mut self, text: &str) {
         if Instant::now() >= self.speaks_at {
             self.step(text);

@@ -16,7 +16,7 @@ use crate::{
     output,
 };
 
-/// Whether each router that this process has reached was verified.
+/// For each router address that this process has connected to, whether its certificate was verified.
 static REACHED: Mutex<BTreeMap<String, bool>> = Mutex::new(BTreeMap::new());
 
 /// The TLS mode for connections to routers. The CAs are the contents of a PEM file.
@@ -45,7 +45,7 @@ impl Obstacle {
             Error::Driver(DriverError::NoClientSslFlagFromServer) => Some(Self::NoTls),
             Error::Io(IoError::Tls(error)) => Some(Self::Handshake(error.to_string())),
             Error::Io(IoError::Io(error)) if error.kind() == io::ErrorKind::InvalidData => {
-                // The message can quote names from the router's certificate.
+                // Strip control characters, because the message can quote names from the router's certificate.
                 Some(Self::Handshake(
                     error.to_string().replace(char::is_control, " "),
                 ))
@@ -80,7 +80,7 @@ impl Obstacle {
         }
     }
 
-    /// The warning about a weaker TLS mode. Loopback cannot be intercepted, so there only a bad certificate causes one.
+    /// The warning about a weaker TLS mode. On loopback, which cannot be intercepted, only a failed handshake warns.
     fn warning(&self, host: &str, port: u16, is_encrypted: bool) -> Option<String> {
         let is_loopback =
             host == "localhost" || host.parse().is_ok_and(|it: IpAddr| it.is_loopback());

@@ -43,7 +43,7 @@ pub struct TailReader {
     stream: EventStreamReader,
     begun: bool,
     full: bool,
-    /// The newest transaction's length according to its GTID event, and the number of its bytes read so far.
+    /// The length of the last transaction according to its GTID event, and how many of its bytes have been read.
     length: (u64, u64),
     rows: usize,
     pub rows_left_out: u64,
@@ -129,7 +129,7 @@ impl TailReader {
         Ok(())
     }
 
-    /// The events of a compressed transaction have no checksums of their own.
+    /// Decompresses a compressed transaction and reads its events, which have no checksums of their own.
     fn unpack(&mut self, payload: &TransactionPayloadEvent<'_>) -> io::Result<()> {
         let mut bytes = Vec::new();
         let limit = EVENT_BYTES_MAX as u64 + 1;
@@ -299,7 +299,7 @@ fn row(row: BinlogRow) -> io::Result<Row> {
     values.collect::<io::Result<_>>().map(Row)
 }
 
-/// One step of a partial update of a JSON value.
+/// Describes one operation of a partial JSON update as text.
 fn change_of(change: &JsonDiff<'_>) -> io::Result<String> {
     let operation = match change.operation() {
         JsonDiffOperation::REPLACE => "replace",

@@ -41,7 +41,7 @@ pub struct Topology {
     pub schema_changes: BTreeMap<u64, SchemaChange>,
     #[serde(default)]
     pub coordinators: BTreeMap<u64, Coordinator>,
-    /// The drains, keyed by tablet alias.
+    /// The requests to move primaries off a host (drains), keyed by tablet alias.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub drains: BTreeMap<String, Drain>,
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
@@ -160,16 +160,16 @@ pub struct ReplicaSet {
     pub start_gtid: String,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub restart_after: Option<u64>,
-    /// The lost acker that is being removed.
+    /// The unavailable semi-sync replica that is being removed from the set whose acknowledgements count.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub leaving: Option<String>,
     /// Tablets whose connections the primary refuses until they have stopped replicating.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub locked_out: Vec<String>,
-    /// How many ackers were deleted although they may have acknowledged writes.
+    /// How many semi-sync replicas were deleted although they may have acknowledged writes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub given_up: Option<u32>,
-    /// The uuid of the server that writes in the epoch.
+    /// The uuid of the MySQL server that accepts writes in the current epoch (the current primary's term).
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub writer: Option<String>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]

@@ -1,6 +1,6 @@
-//! Runs the commands of Vitess' `vtctldclient` that move data, and those that its local example needs around them.
+//! Runs the `vtctldclient` (Vitess) commands that move data, and the others that Vitess' local example uses.
 //!
-//! Most become a command of vtctl. `show` prints the others in the form that scripts for Vitess read.
+//! Most are translated to a vtctl command. The module `show` answers the rest, in Vitess' output format.
 
 mod arguments;
 mod show;
@@ -58,7 +58,7 @@ pub fn parse(words: &[OsString]) -> Option<Invocation> {
         .first()
         .and_then(|it| Path::new(it).file_name())
         .is_some_and(|it| it == "vtctldclient");
-    // `workflow` is a command of vtctl too.
+    // `workflow` is also a vtctl command, so it counts as Vitess' only if the program is called `vtctldclient`.
     let is_name = |word: &OsString| {
         NAMES
             .iter()

@@ -77,7 +77,7 @@ pub fn moment_us(text: &str, now: DateTime<Utc>) -> Option<u64> {
         return seconds.parse::<u64>().ok()?.checked_mul(1_000_000);
     }
     let time = match DateTime::parse_from_rfc2822(text) {
-        // This format reads zone names as American ones, although other countries use the same names.
+        // Require an offset or GMT: the parser reads names like CST as US zones, though other countries use them too.
         Ok(time) if text.contains(['+', '-']) || text.ends_with("GMT") => time.naive_utc(),
         _ => in_utc(text)?,
     };

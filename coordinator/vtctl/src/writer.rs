@@ -20,13 +20,13 @@ use tokio::task::JoinSet;
 
 use crate::local::login::Login;
 
-/// The statement timeout. It exceeds the time for which a router holds statements, so that the router's error is seen.
+/// The statement timeout. It is longer than a router waits for a primary, so that the router's error is seen.
 const STATEMENT_TIME_MAX: Duration = Duration::from_secs(20);
 /// Pause before connecting again, so that a dead router is not hammered.
 const RECONNECT_PAUSE: Duration = Duration::from_millis(20);
 /// The pause after each write, once the writers have been slowed down.
 const SLOW_PAUSE: Duration = Duration::from_millis(50);
-/// The interval between checks of the `Ledger`.
+/// How often the count of acknowledged writes is polled while waiting for more.
 const LOOK_INTERVAL: Duration = Duration::from_millis(10);
 /// MySQL's error code for a missing table.
 const NO_SUCH_TABLE: u16 = 1146;
@@ -47,7 +47,7 @@ pub struct Ledger {
     pub times: BTreeMap<u64, (Instant, Instant)>,
     /// The longest time between two successful writes of all writers together.
     pub longest_gap: Duration,
-    /// When the longest gap ended.
+    /// When the longest gap between successful writes ended.
     gap_end: Option<SystemTime>,
     pub errors: Vec<String>,
     last_success: Option<Instant>,
@@ -163,7 +163,7 @@ impl Writers {
         Ok(writers)
     }
 
-    /// Like `start`, but drops the table first. The rows of an earlier run have been checked already.
+    /// Drops the test table, whose rows from an earlier run have been checked already, and starts the writers.
     pub async fn start_anew(
         logins: &[Login],
         keyspace: &str,

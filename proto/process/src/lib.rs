@@ -15,7 +15,7 @@ use prometheus_client::{
 /// The unit of times in `/proc`, on every architecture that MySQL runs on.
 const TICKS_PER_S: f64 = 100.0;
 
-/// `registry` must have no prefix.
+/// Registers the version and process metrics. `registry` must have no name prefix.
 pub fn register(registry: &mut Registry) {
     let build = Family::<[(&str, &str); 1], Gauge>::default();
     let version = [("version", env!("CARGO_PKG_VERSION"))];

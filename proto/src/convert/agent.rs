@@ -39,7 +39,7 @@ messages! {
     }
 }
 
-// A thread whose state is not known must never count as stopped, so an unset one is a mistake.
+// An unset replication thread state is an error, because an unknown state must never count as stopped.
 enumeration!(ThreadState { Off, Connecting, On } else MISSING);
 enumeration!(DiskState { Good, Stalled, Full, Failed } else MISSING);
 unchanged!(
@@ -51,7 +51,7 @@ unchanged!(
 nested!(MysqldState, wire::MysqldState);
 nested!(Goal, wire::desired::Goal);
 
-/// Validates a promised epoch. Coordinators choose new epochs above it, so a corrupt value could use up all epochs.
+/// Validates the highest epoch that an agent reports. New epochs are chosen above it, so a huge one would use up all.
 fn promise(field: &str, epoch: u64) -> Result<Epoch, ConvertError> {
     if epoch > EPOCH_MAX {
         let reason = format!("{epoch} exceeds the maximum epoch, {EPOCH_MAX}");
@@ -60,7 +60,7 @@ fn promise(field: &str, epoch: u64) -> Result<Epoch, ConvertError> {
     Ok(Epoch(epoch))
 }
 
-/// Converts tasks, or drops them if only a newer version understands them. A failover needs the rest of the message.
+/// Converts backup tasks, or drops them if they need a newer version: a failover needs the rest of the message.
 fn understood<W, D: Field<W>>(field: &str, tasks: Option<W>) -> Result<Option<D>, ConvertError> {
     Ok(tasks.and_then(|it| D::from_wire(field, it).ok()))
 }

@@ -18,7 +18,7 @@ pub(super) trait Field<W>: Sized {
     fn into_wire(self) -> W;
     fn from_wire(name: &str, value: W) -> Result<Self, ConvertError>;
 
-    /// Messages override this, so that an error names the position in the list.
+    /// Converts a repeated field. Message types override this, so that an error names the index in the list.
     fn from_list(name: &str, values: Vec<W>) -> Result<Vec<Self>, ConvertError> {
         values
             .into_iter()
@@ -27,7 +27,7 @@ pub(super) trait Field<W>: Sized {
     }
 }
 
-/// Implements [`Field`] from: the domain type, the protobuf type, `into_wire`, `from_wire`.
+/// Implements [`Field`]. Arguments: the domain type, the protobuf type, and the bodies of `into_wire` and `from_wire`.
 macro_rules! field {
     ($domain:ty, $wire:ty, $into:expr, $from:expr) => {
         impl Field<$wire> for $domain {
@@ -42,12 +42,12 @@ macro_rules! field {
     };
 }
 
-/// Types that need no conversion.
+/// Implements `Field` for types that are the same in protobuf and need no conversion.
 macro_rules! unchanged {
     ($($type:ty),+) => { $(field!($type, $type, |it| it, |_, it| Ok(it));)+ };
 }
 
-/// An enum whose variants have the same names in protobuf. Any other value is an error with the given reason.
+/// Implements `Field` for an enum with the same variant names in protobuf. Other values fail with the given reason.
 macro_rules! enumeration {
     ($name:ident { $($variant:ident),+ } else $reason:expr) => {
         field!(
@@ -143,7 +143,7 @@ field!(
     |it: Self| it.name().to_owned(),
     |name, it: String| parse(name, &it)
 );
-// A value from a later version counts as unsupported.
+// An unknown `AtomicCommits` value, sent by a later version, means that atomic commits are unsupported.
 field!(AtomicCommits, i32, i32::from, |_, it| Ok(Self::try_from(
     it
 )
@@ -159,7 +159,7 @@ impl<W, D: Field<W>> Field<Option<W>> for Option<D> {
     }
 }
 
-/// An empty text means none.
+/// An empty protobuf string stands for `None`.
 impl<D: Field<String>> Field<String> for Option<D> {
     fn into_wire(self) -> String {
         self.map(D::into_wire).unwrap_or_default()

@@ -39,7 +39,7 @@ enumeration!(Standing { Voter, Leaving } else "it is missing or not known");
 unchanged!(Raising);
 nested!(Durability, wire::Durability);
 nested!(Phase, wire::Phase);
-// Only ports have this type.
+// Every `u16` field is a port number, so it is validated as one.
 field!(u16, u32, u32::from, valid_port);
 
 fn valid_port(field: &str, port: u32) -> Result<u16, ConvertError> {

@@ -36,7 +36,7 @@ impl TryFrom<wire::Grant> for (GrantScope, Rights) {
     }
 }
 
-/// Converts grants to a map of rights by place. Each place must appear only once, and have at least one right.
+/// Converts grants to rights by scope (all, keyspace or table). Each scope must appear once, with at least one right.
 pub fn grants(messages: Vec<wire::Grant>) -> Result<BTreeMap<GrantScope, Rights>, ConvertError> {
     let mut grants = BTreeMap::new();
     for (index, grant) in messages.into_iter().enumerate() {

@@ -7,7 +7,7 @@ use crate::wire::{
 };
 
 impl LegacyRequest {
-    /// None if earlier releases do not know this kind.
+    /// Converts a request to the format of earlier releases. Returns `None` if they do not know its kind.
     pub fn of(request: &AgentRequest) -> Option<Self> {
         let (directory, what) = match request.what.clone()? {
             What::ReadLost(it) => (it.directory.clone(), Legacy::ReadLost(it)),
@@ -82,8 +82,8 @@ mod tests {
     use crate::wire::CoordinatorMessage;
 
     #[test]
-    fn the_requests_of_earlier_releases_are_understood_and_sent_again() {
-        // Id 7, the directory "d", and an empty request of each kind.
+    fn legacy_requests_are_decoded_and_encoded_again_in_the_same_format() {
+        // Encode a request of each kind by hand, with id 7, the directory "d" and an empty body.
         for kind in 3..=8 {
             let bytes = [0x22, 7, 0x08, 7, 0x12, 1, b'd', (kind << 3) | 2, 0];
             let message = CoordinatorMessage::decode(&bytes[..]).unwrap();

@@ -14,13 +14,13 @@ pub struct RoutingDelta {
     pub cluster_id: String,
     pub from: RoutingVersion,
     pub to: RoutingVersion,
-    /// The new and changed users, sorted by name.
+    /// The new and changed keyspaces, sorted by name.
     pub keyspaces: Vec<Arc<KeyspaceRoute>>,
     pub removed_keyspaces: Vec<KeyspaceName>,
-    /// The new and changed users, sorted by name.
+    /// Only the new and changed entries, sorted by name.
     pub replica_sets: Vec<Arc<ReplicaSetRoute>>,
     pub removed_replica_sets: Vec<ReplicaSetName>,
-    /// The new and changed users, sorted by name.
+    /// Only the new and changed entries, sorted by name.
     pub users: Vec<Arc<User>>,
     pub removed_users: Vec<UserName>,
     /// The complete list of revoked certificates, if it has changed.

@@ -1,8 +1,8 @@
-//! The past switches of shard moves, as routers receive them.
+//! The past cut-overs of shards from one replica set to another, as routers receive them.
 
 use crate::{gtid::GtidSet, ids::ReplicaSetName};
 
-/// One switch of a move, in either direction.
+/// One cut-over of shards from one replica set to another, or back.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Handover {
     pub number: u64,

@@ -1,4 +1,4 @@
-//! The state of a workflow as operators see it. It travels as a word.
+//! The state of a workflow as operators see it. It is sent as a string in protobuf messages.
 
 use std::fmt;
 
@@ -20,7 +20,7 @@ pub enum WorkflowState {
     Cancelling,
     Completed,
     Cancelled,
-    /// The word of a newer coordinator.
+    /// A state name that only a newer coordinator knows.
     Unknown(String),
 }
 
@@ -63,7 +63,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_word_is_shown_as_it_came_even_if_it_is_unknown() {
+    fn each_workflow_state_is_printed_as_received_even_if_it_is_unknown() {
         let words = "preparing,cloning,copying,comparing,catching up,ready,switching,switched,switched back,\
                      stopped,completing,cancelling,completed,cancelled,resting";
         for word in words.split(',') {

@@ -15,16 +15,16 @@ use crate::{
     store::Store,
 };
 
-/// How many of the newest streams are read. Two archivers with different clocks may have written at once. Missing the
-/// furthest stream only causes duplicates.
+/// How many of the newest segment sequences (streams) are read to find the archive's end. Two archivers with different
+/// clocks may have written at once. Missing the furthest stream only causes duplicates.
 pub(crate) const NEWEST_STREAMS: usize = 3;
 
 /// The position at which an archiver resumes.
 #[derive(Clone, Debug, Default)]
 pub struct ArchiveEnd {
-    /// The archived GTID set, or `None` if the lineage has nothing in the store.
+    /// The archived GTID set, or `None` if the store has nothing of this backup history (lineage).
     pub position: Option<GtidSet>,
-    /// The last transactions before `position`, to be compared with the source's.
+    /// The last archived transactions, to be compared with those in the source server's binary log.
     pub recent: Vec<Transaction>,
 }
 
@@ -87,7 +87,7 @@ impl Store {
         Ok(stretches)
     }
 
-    /// Reads the backups and archive of this lineage, without those inherited from its ancestors.
+    /// Reads the backups and archive of one backup history (lineage), without those inherited from its ancestors.
     pub(crate) async fn own_history(&self, prefix: &StorePrefix) -> Result<History> {
         let read = |stream: String| async move {
             let mut problems = Vec::new();
@@ -107,7 +107,7 @@ impl Store {
         self.history_of(prefix, stretches, backups, problems).await
     }
 
-    /// Like [`Self::own_history`], but its `Stretch`es do not list their segments. Also returns the number of segments.
+    /// Reads a lineage's own backups and archived GTID ranges, without segment lists. Also returns the segment count.
     pub(crate) async fn own_summary(&self, prefix: &StorePrefix) -> Result<(History, u64)> {
         let (mut stretches, mut problems, mut segments) = (Vec::new(), Vec::new(), 0);
         let backups = self.readable_backups(prefix, &mut problems).await?;
@@ -136,7 +136,7 @@ impl Store {
         Ok(history)
     }
 
-    /// This lineage's ancestors, parent first, each with the most transactions that this one can inherit from it.
+    /// The backup histories that this one branched from, parent first, each with the GTIDs that can be inherited.
     async fn ancestors(&self, prefix: &StorePrefix) -> Result<Vec<(StorePrefix, GtidSet)>> {
         let mut ancestors: Vec<(StorePrefix, GtidSet)> = Vec::new();
         let (mut child, mut seen) = (prefix.clone(), BTreeSet::from([prefix.clone()]));
@@ -151,7 +151,7 @@ impl Store {
         Ok(ancestors)
     }
 
-    /// Reads the backups and archive of this lineage, including those inherited from its ancestors.
+    /// Reads the backups and archive of one backup history (lineage), including those inherited from its ancestors.
     pub(crate) async fn history(&self, prefix: &StorePrefix) -> Result<History> {
         let mut history = Box::pin(self.own_history(prefix)).await?;
         for (ancestor, start) in self.ancestors(prefix).await? {
@@ -160,7 +160,7 @@ impl Store {
         Ok(history)
     }
 
-    /// Like [`Self::history`], but its `Stretch`es do not list their segments.
+    /// Reads a lineage's backups and archived GTID ranges, inherited ones included, without listing the segments.
     pub(crate) async fn summary(&self, prefix: &StorePrefix) -> Result<History> {
         let (mut history, _) = Box::pin(self.own_summary(prefix)).await?;
         for (ancestor, start) in self.ancestors(prefix).await? {

@@ -17,7 +17,7 @@ use crate::{
     store::Store,
 };
 
-/// How many older streams each poll lists again, in rotation. This finds lost segments at a constant cost.
+/// How many older archive streams (segment sequences) each poll lists again, in turn, to find lost segments cheaply.
 const STREAMS_IN_TURN: usize = 3;
 
 /// A cache of a store's contents. Clones share the same cache.
@@ -33,11 +33,11 @@ struct CachedListings {
 
 type Streams = BTreeMap<String, Arc<Summary>>;
 
-/// A summary of one archive stream. Its size does not depend on the number of segments.
+/// A summary of one stream (an archiver's sequence of binary log segments), of a size independent of its length.
 #[derive(Debug)]
 pub(crate) struct Summary {
-    /// The stream's unbroken ranges of segments. Each has only the total in `sizes`, so it gives the transactions but
-    /// not the segments.
+    /// The stream's gapless ranges of segments. To save memory, each has only its total size in `sizes`, so it tells
+    /// which transactions are archived but not in which segments.
     pub stretches: Vec<Stretch>,
     pub segments: u64,
     pub problems: Vec<String>,
@@ -59,8 +59,8 @@ impl Catalog {
     }
 }
 
-/// The streams to list again: new ones, those that may still grow, those next in rotation, and those with a problem. A
-/// lost segment may have been put back, or may have been garbage-collected while its stream was read.
+/// The archive streams to list again: new ones, those that may still grow, those next in rotation, and those with a
+/// problem, since a missing segment may have been put back or merely garbage-collected during the last read.
 fn due(names: &[String], known: &Streams) -> BTreeSet<String> {
     let (older, newest) = names.split_at(names.len().saturating_sub(NEWEST_STREAMS));
     let mut due: BTreeSet<String> = newest.iter().cloned().collect();
@@ -77,7 +77,7 @@ fn due(names: &[String], known: &Streams) -> BTreeSet<String> {
     due
 }
 
-/// The streams on both sides of each gap, unless they were listed after `since`. A late upload may have closed the gap.
+/// The archive streams next to a gap in the GTIDs, unless listed after `since`. A late upload may have closed the gap.
 fn beside_gaps(known: &Streams, since: Instant) -> BTreeSet<String> {
     let mut stretches = Vec::new();
     for (name, summary) in known {
@@ -112,7 +112,7 @@ impl Store {
         Some(work(prefixes.entry(prefix.clone()).or_default()))
     }
 
-    /// The summary of each stream, oldest first.
+    /// The summary of each stream of binary log segments in the archive, oldest first.
     pub(crate) async fn summaries(&self, prefix: &StorePrefix) -> Result<Vec<Arc<Summary>>> {
         let began = Instant::now();
         let names = self.objects.folders(&prefix.name("log")?).await?;
@@ -130,7 +130,7 @@ impl Store {
         Ok(streams.into_values().collect())
     }
 
-    /// Summarizes these streams. Each is cached immediately, so that a first poll that times out still makes progress.
+    /// Summarizes these archive streams. Each is cached at once, so that a poll that times out still makes progress.
     async fn summarise(
         &self,
         prefix: &StorePrefix,
@@ -163,7 +163,7 @@ impl Store {
         Ok(())
     }
 
-    /// Call this after deleting `object`. If it was a segment, its stream will be listed again.
+    /// Call this after deleting `object`. If it was an archive segment, the cached listing of its folder is dropped.
     pub(crate) fn forget_stream_of(&self, prefix: &StorePrefix, object: &str) {
         if let Some(stream) = object.rsplit('/').nth(1) {
             self.known(prefix, |it| it.streams.remove(stream));
@@ -179,7 +179,7 @@ impl Store {
         });
     }
 
-    /// A manifest never changes, so it is read once. [`Store::check`] reads it again.
+    /// Returns a backup's manifest, from the cache if possible: it never changes. Only [`Store::check`] rereads it.
     pub(crate) async fn listed_manifest(
         &self,
         prefix: &StorePrefix,

@@ -60,7 +60,7 @@ impl Store {
         Ok(ids)
     }
 
-    /// Checks one backup at a time, so that memory use does not grow with their number. A shared pack is checked once.
+    /// Checks the backups' packs of pages, one backup at a time to bound memory use. A shared pack is checked once.
     async fn check_packs(
         &self,
         prefix: &StorePrefix,

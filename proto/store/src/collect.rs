@@ -17,7 +17,7 @@ use crate::{
     store::Store,
 };
 
-/// The allowance for clock skew. A pack's name has the writing host's time, and another host's backup may use the pack.
+/// The clock skew allowed between the host that put its time in a pack's name and another whose backup uses the pack.
 const CLOCK_DIFFERENCE_MAX_MS: u64 = 3_600_000;
 
 #[derive(Clone, Copy, Debug)]
@@ -41,7 +41,7 @@ pub struct Collected {
     pub locked: u64,
 }
 
-/// Since when each object has been unreachable.
+/// For each object that no backup or restore needs, the time at which it was marked for deletion.
 type Marks = BTreeMap<String, u64>;
 
 /// Names of objects, with their sizes.
@@ -166,13 +166,13 @@ impl Store {
         let mut history = self.summary(prefix).await?;
         // Ignore broken backups: restoring to their times needs the previous backup and the log from there on.
         history.backups.retain(|it| !broken.contains(&it.id));
-        // The newest backup before `from_ms` covers the start of the window. The log of the two newest is always kept,
-        // in case one is bad.
+        // Find the newest backup before `from_ms`, which covers the start of the recovery window. The binary log since
+        // the two newest backups is always kept, in case one of them is bad.
         let serving = history
             .backups
             .iter()
             .rposition(|backup| backup.end_ms <= from_ms);
-        // A broken backup may be the only one covering the window's start, and may be repaired, so keep all segments.
+        // Keep all segments: a broken backup may be the only one before the recovery window, and may be repaired.
         if serving.is_none() && !broken.is_empty() {
             return Ok(Vec::new());
         }
@@ -187,7 +187,7 @@ impl Store {
                 .as_ref()
                 .is_some_and(|all| !all.contains(&common(before, after)))
         };
-        // Only streams that begin before those backups can have unneeded segments.
+        // Only archive streams that begin before the backups that must stay restorable can have unneeded segments.
         let (own, mut streams) = (prefix.name("log/")?, BTreeSet::new());
         for stretch in &history.stretches {
             if let Some(stream) = stretch.stream.strip_prefix(own.as_str())
@@ -206,7 +206,7 @@ impl Store {
         for mut stretch in stretches {
             stretch.after = counted(&stretch.after, stretch.epoch, &ends);
             let stretch = &stretch;
-            // Compare `before`, to keep a long transaction's segments together. Also keep the segment before the match.
+            // Find the first needed segment. Testing its starting GTIDs keeps a long transaction's segments together.
             let needed = |head: &Head| {
                 head.until_us / 1000 >= from_ms || follows_copy(&head.before, &stretch.after)
             };

@@ -20,7 +20,7 @@ pub enum StoreError {
     Absent(String),
     #[error("{0} is missing from the store: run `vtctl store check` to see what depends on it")]
     Missing(String),
-    // Without --read-all, a check compares only lengths.
+    // The message suggests --read-all, because without it `store check` compares only the objects' lengths.
     #[error(
         "{0} in the store is damaged: run `vtctl store check --read-all` to see what depends on it"
     )]

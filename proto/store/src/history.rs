@@ -8,7 +8,7 @@ use vt_proto::gtid::GtidSet;
 
 use crate::{gtid_text, prefix::Manifest, segment::segment_name};
 
-/// A gapless range of segments of one stream. It holds the transactions `after` minus `before`.
+/// A gapless range of binary log segments written by one archiver. It holds the GTIDs `after` minus `before`.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Stretch {
     pub stream: String,
@@ -58,14 +58,14 @@ pub(crate) struct Break {
     pub time_ms: u64,
 }
 
-/// The archived transactions and backups of a lineage that survived its failovers, oldest first.
+/// The archived transactions and backups of one backup history that no failover has discarded, oldest first.
 #[derive(Debug, Default)]
 pub(crate) struct History {
     pub stretches: Vec<Stretch>,
     pub backups: Vec<Manifest>,
     pub diverged: Vec<String>,
     pub breaks: Vec<Break>,
-    /// The transactions that were kept from the newest finished epoch.
+    /// The transactions that survived the most recent change of primary.
     pub kept: GtidSet,
     pub problems: Vec<String>,
 }
@@ -145,7 +145,7 @@ impl History {
         history
     }
 
-    /// Prepends an ancestor lineage's history, limited to the transactions in `start`.
+    /// Prepends the history from which this one branched (at a restore), limited to the transactions in `start`.
     pub fn inherit(&mut self, mut ancestor: Self, start: &GtidSet) {
         for stretch in &mut ancestor.stretches {
             stretch.before = common(&stretch.before, start);
@@ -186,7 +186,7 @@ impl History {
         })
     }
 
-    /// The part of `target` that a restore from `base` can reach without crossing a [`Break`].
+    /// The part of `target` that a restore from `base` reaches without crossing a divergence of archive and primary.
     pub fn short_of_breaks(&self, base: &Manifest, target: &GtidSet) -> GtidSet {
         self.breaks.iter().fold(target.clone(), |target, each| {
             if base.begin_ms < each.time_ms {

@@ -20,7 +20,7 @@ pub struct PageSlot {
 }
 
 impl PageSlot {
-    /// A page of zeros, which is not stored.
+    /// The marker for a page of zeros, which is not stored in any pack.
     pub const ZEROS: Self = Self {
         pack: u32::MAX,
         slot: 0,
@@ -94,7 +94,7 @@ impl MappedFile {
 }
 
 impl Map {
-    /// A map that names only those of `packs` that the files use.
+    /// Builds a backup's page map, keeping only those of `packs` that hold pages of the files.
     pub(crate) fn new(packs: &[PackName], mut files: Vec<MappedFile>) -> Self {
         let (mut used, mut numbers) = (Vec::new(), BTreeMap::new());
         for run in files.iter_mut().flat_map(|file| &mut file.runs) {
@@ -106,7 +106,7 @@ impl Map {
         Self { packs: used, files }
     }
 
-    /// For each pack, the runs that it holds, each with the index of its file.
+    /// For each pack, the ranges of consecutive pages that it holds, each with the index of its file.
     pub fn by_pack(&self) -> Vec<Vec<(usize, Run)>> {
         let mut packs = vec![Vec::new(); self.packs.len()];
         for (index, file) in self.files.iter().enumerate() {
@@ -117,7 +117,7 @@ impl Map {
         packs
     }
 
-    /// Whether every file is inside the data directory, and every run is within its pack.
+    /// Whether every file is inside the data directory, and every range of pages lies within its pack.
     fn is_sound(&self) -> bool {
         let fits = |run: &Run| {
             self.packs

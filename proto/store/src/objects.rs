@@ -75,7 +75,7 @@ impl Objects {
         }))
     }
 
-    /// The client for one request. It is checked each time, as a folder may have been unmounted or credentials renewed.
+    /// The store client for one request. The store is probed each time, in case of an unmount or new credentials.
     async fn client(self: &Arc<Self>, founding: bool) -> Result<Arc<dyn ObjectStore>> {
         self.requests.fetch_add(1, Ordering::Relaxed);
         let this = Arc::clone(self);
@@ -269,7 +269,7 @@ impl Objects {
         }
     }
 
-    /// An S3 server's XML may repeat the request with its session token, so only the code and the message are shown.
+    /// Extracts the code and message from an S3 error. The rest of its XML may repeat the request's session token.
     fn reason(&self, text: &str) -> String {
         let cached = self.s3.lock().unwrap_or_else(PoisonError::into_inner);
         let is_secret = |part: &str| cached.as_ref().is_some_and(|(it, _)| it.appear_in(part));

@@ -162,7 +162,7 @@ impl Packer {
         place
     }
 
-    /// Ends the current pack, so that short-lived pages do not share one with lasting ones.
+    /// Ends the current pack, so that pages that change often do not share a pack with pages that stay unchanged.
     pub fn close(&mut self) {
         let Some(OpenPack {
             id,
@@ -191,7 +191,7 @@ impl Packer {
         mem::take(&mut self.full)
     }
 
-    /// Closes the last pack and makes the map.
+    /// Closes the last pack, and builds the backup's page map for these files.
     pub fn finish(&mut self, files: Vec<MappedFile>) -> Map {
         self.close();
         Map::new(&self.packs, files)

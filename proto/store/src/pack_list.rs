@@ -22,7 +22,7 @@ struct PackList {
     packs: Vec<PackName>,
 }
 
-/// A map without its runs, which the parser skips.
+/// A backup's page map with only its pack and file names. The parser skips the page locations.
 #[derive(Deserialize)]
 struct Outline {
     packs: Vec<PackName>,

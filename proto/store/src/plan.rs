@@ -45,7 +45,7 @@ pub enum Moment {
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Plan {
-    /// The lineage that contains the target moment.
+    /// The backup history (lineage) of the replica set that contains the point to restore to.
     #[serde(rename = "shelf")]
     pub prefix: StorePrefix,
     pub base: Manifest,
@@ -65,7 +65,7 @@ pub struct Plan {
 }
 
 impl Plan {
-    /// The moment that, together with the base backup's id, gives this same plan again.
+    /// The restore point that, together with the base backup's id, gives this same plan again.
     pub fn moment(&self) -> Moment {
         if self.exact {
             Moment::Set(self.target.clone())
@@ -127,7 +127,7 @@ impl Store {
         Ok(prefix)
     }
 
-    /// The segments of a replica set's newest lineage that a reader at `have` needs in order to get `wanted`.
+    /// The archive segments of a replica set's newest history that a reader with the GTIDs `have` needs for `wanted`.
     pub async fn legs(&self, set: &str, have: &GtidSet, wanted: &GtidSet) -> Result<Vec<Leg>> {
         let Some(prefix) = self.prefixes_of(set).await?.into_iter().max() else {
             return unreachable(format!("the store has no archive of replica set {set}"));
@@ -237,7 +237,7 @@ impl Store {
         self.require_packs(&base.prefix, &map).await
     }
 
-    /// Sets the plan's target.
+    /// Sets the GTID set at which the restore ends, from the requested point in time.
     async fn aim(&self, history: &mut History, moment: &Moment, plan: &mut Plan) -> Result<()> {
         match moment {
             Moment::Backup => {}
@@ -306,8 +306,8 @@ impl Store {
                 (plan.target, plan.next) = (target, Some(next));
             }
         }
-        // The archive has no commit times from before a range of segments, so only a backup older than the target is
-        // sure to have no later writes.
+        // The archive has no commit times for a target that lies before a gapless range of segments. So only a backup
+        // that ended before the target is sure to have no later writes.
         if !is_inside {
             history.backups.retain(|backup| backup.end_ms <= unix_ms);
         }

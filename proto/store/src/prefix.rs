@@ -1,5 +1,5 @@
-//! The store prefix (`StorePrefix`) for one lineage of one replica set. It records the lineage's origin, how its epochs
-//! ended, and the manifests of its backups.
+//! The store folder (`StorePrefix`) for one unbroken history (lineage) of a replica set. It records where the lineage
+//! branched off, which transactions survived each failover, and the manifests of its backups.
 
 use std::collections::BTreeMap;
 
@@ -24,11 +24,11 @@ pub(crate) fn epoch_of(stream: &str) -> Option<u64> {
     stream.split_once('-')?.0.parse().ok()
 }
 
-/// The part of a store that belongs to one lineage of one replica set.
+/// The folder of a store that holds one unbroken history (lineage) of one replica set.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct StorePrefix {
     pub set: String,
-    /// A newer lineage has a larger number.
+    /// The number of the replica set's unbroken history. A restore starts a new one, with a larger number.
     pub lineage: u64,
 }
 
@@ -61,7 +61,7 @@ pub struct Manifest {
     pub settings: BTreeMap<String, String>,
 }
 
-/// The parent of a lineage, and the GTID set at which the lineage branched from it.
+/// Where a backup history (lineage) branched off: its parent lineage, and the GTID set at that point.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct Origin {
     pub parent: StorePrefix,
@@ -103,7 +103,7 @@ impl StorePrefix {
 }
 
 impl Manifest {
-    /// The map's object name. It has the time, as an earlier attempt with this id may have left a map but no manifest.
+    /// The page map's object name. It includes the time, as a failed attempt with this id may have left its own map.
     pub(crate) fn map_name(&self) -> Result<String> {
         self.prefix
             .name(&format!("maps/{}-{}", plain(&self.id)?, self.end_ms))
@@ -189,7 +189,7 @@ impl Store {
         }
     }
 
-    /// The transactions that were kept from each finished epoch.
+    /// For each finished epoch (term of a primary), the transactions that survived the change of primary.
     pub(crate) async fn epoch_ends(&self, prefix: &StorePrefix) -> Result<BTreeMap<u64, GtidSet>> {
         let read = |epoch| async move {
             let end: EpochEnd = self.document(&prefix.epoch_name(epoch)?).await?;

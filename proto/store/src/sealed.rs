@@ -22,7 +22,7 @@ pub(crate) struct Cipher {
     pub encrypts: bool,
 }
 
-/// Seals and opens the parts of one object. The head is part 0.
+/// Encrypts and authenticates the parts of one stored object, and decrypts them. The object's head is part 0.
 pub(crate) struct Seal {
     pub name: String,
     salt: [u8; SALT_LENGTH],
@@ -34,7 +34,7 @@ pub(crate) struct Seal {
 pub(crate) struct Opened {
     pub seal: Seal,
     pub head: Vec<u8>,
-    /// The offset at which part 1 begins.
+    /// The offset in the object at which the data after the head begins.
     pub body: usize,
 }
 
@@ -76,7 +76,7 @@ pub(crate) fn head_end(bytes: &[u8]) -> Option<usize> {
 }
 
 impl Seal {
-    /// Appends a sealed part.
+    /// Appends one part of an object to `out`, encrypted or, in an unencrypted store, with a keyed checksum.
     pub fn put(&self, part: u32, plain: &[u8], out: &mut Vec<u8>) {
         let start = out.len();
         out.extend_from_slice(plain);
@@ -125,7 +125,7 @@ impl Seal {
         zstd::decode_all(compressed).map_err(|_| self.damaged())
     }
 
-    /// The reverse of [`encode`].
+    /// Decompresses and parses JSON that [`encode`] wrote.
     pub fn decode<T: DeserializeOwned>(&self, compressed: &[u8]) -> Result<T> {
         serde_json::from_slice(&self.expand(compressed)?).map_err(|_| self.damaged())
     }

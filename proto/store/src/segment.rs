@@ -17,7 +17,7 @@ use crate::{
     store::Store,
 };
 
-/// The number of segments after which a new stream starts. It is low because a new archiver lists the newest in full.
+/// After this many segments an archiver starts a new folder (stream). Low, as a new archiver lists the newest in full.
 const STREAM_SEGMENTS_MAX: u64 = 5000;
 /// The size of the first read of a segment. The head and index of most segments fit, so one request is enough.
 const INDEX_END_USUAL: usize = 32 << 10;
@@ -77,7 +77,7 @@ pub(crate) fn segment_name(stream: &str, number: u64) -> String {
     format!("{stream}/{number:010}")
 }
 
-/// Numbers and seals segments. It does no I/O.
+/// Numbers binary log segments and encodes them as objects for the store. It does no I/O.
 #[derive(Clone)]
 pub struct SegmentWriter {
     cipher: Cipher,
@@ -91,7 +91,7 @@ pub struct SegmentWriter {
 }
 
 impl SegmentWriter {
-    /// The writer's starting GTID set, plus every complete transaction sealed since.
+    /// The writer's starting GTID set, plus every complete transaction in the segments that it has encoded since.
     pub fn position(&self) -> &GtidSet {
         &self.ended
     }

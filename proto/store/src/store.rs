@@ -22,8 +22,8 @@ use crate::{
 };
 
 const FORMAT: u32 = 1;
-/// For how many days one topology backup per day is kept. One is saved at each archive checkpoint, so the newest few
-/// span little time.
+/// For how many days the last topology backup of each day is kept. Keeping only the newest few would cover little time,
+/// because one is saved at every checkpoint of the binary log archive.
 const TOPOLOGY_DAYS: u64 = 35;
 /// The size of the first read of an object. Most heads fit, so one request is enough.
 const HEAD_LENGTH_USUAL: usize = 4096;
@@ -76,7 +76,7 @@ impl Store {
         if let Some(key) = key.filter(|_| marker.encrypted)
             && objects.list("keys").await?.is_empty()
         {
-            // Create a data key only if there are no backups. Otherwise a new key would hide that theirs is lost.
+            // Create a data key only if there are no backups: a new key would hide that the backups' key is lost.
             if objects.folders("sets").await?.is_empty() {
                 wrap(&objects, &key, &rand::random()).await?;
             }

@@ -52,7 +52,7 @@ pub fn connect(
     connect_with(endpoint, files.cloned().map(Keys::Files))
 }
 
-/// Like [`connect`], but with the last valid certificate, so a daemon with broken files still reaches the coordinators.
+/// Connects with the last valid certificate loaded, so a daemon with broken TLS files still reaches the coordinators.
 pub fn connect_live(
     endpoint: Endpoint,
     live: Option<&Live>,

@@ -74,7 +74,7 @@ pub struct Loaded {
     pub client: Arc<ClientConfig>,
     /// The settings for connections to MySQL servers. They verify the host name against the CA, and require no role.
     pub servers: Arc<ClientConfig>,
-    /// The revocation list for `mutual`, `client` and tickets. The same list is kept when the files are reloaded.
+    /// The revocation list for client and server certificates and console logins. Reloading the files keeps this list.
     pub revoked: Revoked,
     clients: Arc<dyn ClientCertVerifier>,
     pub(crate) contents: Contents,
@@ -173,7 +173,7 @@ impl TlsFiles {
     ) -> Result<(), TlsError> {
         match clients.verify_client_cert(&chain[0], &chain[1..], UnixTime::now()) {
             Ok(_) => Ok(()),
-            // A program that starts with an expired certificate can be given a new one while it runs.
+            // Accept our own expired certificate, because it can be replaced while the program runs.
             Err(Error::InvalidCertificate(
                 CertificateError::Expired | CertificateError::ExpiredContext { .. },
             )) => Ok(()),

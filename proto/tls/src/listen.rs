@@ -220,7 +220,7 @@ impl ListenerState {
             identity: None,
         };
         let connection = Connection::new(Wire::Plain(stream), peer, None, slot);
-        // The server may be stopping.
+        // Ignore a send error, which means that the server is stopping.
         drop(self.ready.send(connection).await);
     }
 
@@ -278,7 +278,7 @@ impl ListenerState {
         });
         let peer = Peer { address, identity };
         let connection = Connection::new(Wire::Tls(Box::new(stream)), peer, ended, slot);
-        // The server may be stopping.
+        // Ignore a send error, which means that the server is stopping.
         drop(self.ready.send(connection).await);
     }
 

@@ -74,7 +74,7 @@ pub struct Identity {
     /// The id by which the certificate is revoked. It is derived from the public key rather than the whole certificate,
     /// because anyone can change the bytes of an ECDSA signature and keep it valid.
     pub id: Arc<str>,
-    /// The id of the console link through which a browser acts for the holder.
+    /// The id of the web console's login link, if a browser is acting for the certificate's holder.
     pub link: Option<Arc<str>>,
 }
 
@@ -96,7 +96,6 @@ pub struct Leaf {
     /// The host names and IP addresses for which the certificate is valid.
     pub hosts: Vec<String>,
     pub starts_unix_s: i64,
-    /// When the certificate expires.
     pub expires_unix_s: i64,
     /// Whether this is a CA certificate.
     pub is_authority: bool,
@@ -169,7 +168,6 @@ impl Leaf {
         Duration::from_secs(u64::try_from(seconds).unwrap_or(0))
     }
 
-    /// When the certificate expires.
     pub fn expires(&self) -> SystemTime {
         let seconds = u64::try_from(self.expires_unix_s).unwrap_or(0);
         SystemTime::UNIX_EPOCH + Duration::from_secs(seconds)

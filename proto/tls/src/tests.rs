@@ -14,7 +14,7 @@ use rcgen::{
 
 use crate::files::TlsFiles;
 
-/// A CA.
+/// A certificate authority that signs test certificates.
 pub struct Ca(CertifiedIssuer<'static, KeyPair>);
 
 /// A certificate with its key.

@@ -9,9 +9,9 @@ use crate::{
     role::{Identity, Leaf, id_of},
 };
 
-/// The lifetime of a ticket: one work shift.
+/// The lifetime of a ticket (a browser's login to the console): 12 hours, or one work shift.
 pub const LASTS_S: i64 = 12 * 3_600;
-/// How far ahead the signer's clock may be.
+/// How far the clock of the host that signed a console ticket may be ahead of ours.
 const SKEW_S: i64 = 600;
 /// The maximum remaining lifetime of a ticket that is accepted.
 pub const LASTS_S_MAX: i64 = LASTS_S + SKEW_S;
@@ -23,7 +23,7 @@ fn message(ends_unix_s: i64) -> String {
     format!("vitrail console ticket 1, until {ends_unix_s}")
 }
 
-/// The ticket's identity. Its id is derived from the signed facts, because the same ticket has many valid encodings.
+/// The holder and id of a console ticket. The id hashes the expiry and signer, as one ticket has many valid encodings.
 fn identity(ends_unix_s: i64, signer: &[u8]) -> Option<Identity> {
     let holder = Leaf::read(signer).ok()?.identity;
     let link = format!("{}, of {}", message(ends_unix_s), holder.id);

@@ -21,7 +21,7 @@ use tables::KnownColumns;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Verdict {
-    /// Vitess' plan has a single operator, and our plan reaches the same shards.
+    /// Vitess' plan for the statement is a single step, and our plan reaches the same shards.
     Same,
     /// Our plan differs from Vitess', but gives the right result.
     Better,
@@ -51,12 +51,12 @@ struct File<'a> {
     name: &'a str,
     vschema: &'a str,
     default: Option<&'a str>,
-    /// The shards that the session has chosen, or `-`.
+    /// The shards that the session targets, or `-` for none.
     target: &'a str,
     cases: Vec<Json>,
 }
 
-/// The pass targets: Vitess' plan types, the verdicts that pass, and the required percentage of cases of those types.
+/// The pass criteria. Each has Vitess plan types, the verdicts that pass, and the required percentage of such cases.
 const GOALS: [(&[&str], &[Verdict], usize); 3] = [
     (&["Passthrough", "Local", "DirectDDL"], &[Verdict::Same], 97),
     (

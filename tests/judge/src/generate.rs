@@ -22,7 +22,7 @@ use dice::Dice;
 use expression::Writer;
 pub use tables::vschema;
 
-/// A many-row transaction runs after this many statements. The number is odd, so every replica set count gets some.
+/// The statements between two many-row transactions. It is odd, so that these meet every number of replica sets.
 const STATEMENTS_PER_TRANSACTION: usize = 199;
 
 pub struct Wish {

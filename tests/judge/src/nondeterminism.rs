@@ -13,7 +13,7 @@ use crate::statement_result::{Difference, StatementResult, run};
 
 /// The number of row orders that are tried.
 const ORDERS: usize = 24;
-/// More orders are tried for strings that collate as equal, as one `A` among many `a` seldom comes first in its group.
+/// The row orders tried if strings collate as equal. It is high, as one `A` among many `a` seldom comes first.
 const ORDERS_FOR_EQUAL_TEXTS: usize = 240;
 
 /// Errors that depend on which rows the server reads, and in which order: out of range, invalid JSON, the time limit.
@@ -24,7 +24,7 @@ const BAD_TIME: u16 = 1525;
 
 /// Why two results cannot be compared, if one is an error that occurs or not depending on the server's query plan.
 pub fn by_chance(expected: &StatementResult, found: &StatementResult) -> Option<String> {
-    // There is no column name if a grouped AVG has overflowed the server's internal temporary table.
+    // Error 1264 names the column '(null)' if a grouped AVG has overflowed the server's internal temporary table.
     if matches!(expected, StatementResult::Failed { code: 1264, message } if message.contains("column '(null)'"))
     {
         return Some("error 1264 of a temporary table, only on one server".to_owned());
@@ -37,8 +37,8 @@ pub fn by_chance(expected: &StatementResult, found: &StatementResult) -> Option<
         })
 }
 
-/// Like `by_chance`, for an UPDATE or DELETE that fails to store a value in a column that it does not set. The error
-/// comes from an index lookup, which the server uses or not depending on the row count.
+/// Why results cannot be compared, if an UPDATE or DELETE fails to store a value in a column that it does not set. That
+/// error comes from an index lookup, which the server uses or not depending on the row count.
 pub fn by_index(sql: &str, expected: &StatementResult, found: &StatementResult) -> Option<String> {
     let is_lookup = |outcome: &StatementResult| {
         let StatementResult::Failed {
@@ -75,10 +75,10 @@ pub struct ReorderedTables {
 #[derive(Debug, PartialEq, Eq)]
 pub enum Judgement {
     Right,
-    /// The server's own results vary, and this result matches none of them.
+    /// Undecided: the unsharded server's results vary with the row order, and the sharded result matches none of them.
     Open(String),
-    /// The server contradicts itself: it returns this result too when it reads the tables through derived tables, or
-    /// both results match once its subquery transformations are off.
+    /// A MySQL bug: the unsharded server also returns the sharded result when it reads the tables through derived
+    /// tables, or both results match once its subquery transformations are off.
     Fault,
     Wrong,
 }

@@ -20,7 +20,7 @@ use crate::world::World;
 
 /// The first value of every sequence. Sequences restart for each statement.
 pub const FIRST_NUMBER: u64 = 1000;
-/// Statements use these limits in turn, so that small tables exercise the code for large ones and exceed the limits.
+/// Limits on lists of keys, used in turn, so that small test tables reach the code for large tables and exceed limits.
 const KEY_LIMITS: [KeyLimits; 5] = [
     limits(1_000, true),
     limits(6, true),
@@ -47,7 +47,7 @@ pub struct OneServer {
     pub reached: BTreeSet<String>,
     /// Whether the planner itself refused the last statement.
     pub has_refused: bool,
-    /// The planner's large-table strategies that the last statement used.
+    /// The names of the planner's optimizations for large tables that the last statement used.
     pub paths: BTreeSet<&'static str>,
     leftovers: Leftovers,
     /// The router's result for `FOUND_ROWS()`, or `None` if the server would answer it.
@@ -145,7 +145,7 @@ impl OneServer {
     }
 
     async fn statement(&mut self, sql: &[u8]) -> Result<StatementResult, End> {
-        // The tables are small, so lower the thresholds: most statements then use a probe query, some a row count too.
+        // The test tables are small, so lower the row counts above which the planner runs preliminary queries.
         self.world.rows_worth_a_probe = [Some(0), Some(1), Some(3), None][sql.len() % 4];
         self.world.key_limits = KEY_LIMITS[sql.len() % KEY_LIMITS.len()];
         self.found_rows = None;
@@ -393,7 +393,7 @@ impl Servers for OneServer {
         false
     }
 
-    /// There is only one connection, so lookups share the client's transaction.
+    /// Ignores the requested mode: there is one connection, so lookup vindex queries share the client's transaction.
     fn set_lookups(&mut self, _: Lookups) -> Lookups {
         Lookups::Outside
     }

@@ -7,7 +7,7 @@ use std::fmt;
 pub struct Report {
     pub compared: usize,
     pub changes: usize,
-    /// Statements for which the server's own results vary and ours matches none of them, by reason.
+    /// Undecided statements, by reason: the unsharded results vary, and the sharded result matches none of them.
     open: BTreeMap<String, (usize, String)>,
     pub wrong: usize,
     /// The number of statements that the unsharded server rejects too.

@@ -41,7 +41,7 @@ pub async fn compare(router: &Opts, first_seed: u64, steps: usize) -> Result<Rep
         run.clear().await?;
         for _ in 0..STEPS_PER_SEED.min(steps - done) {
             run.step().await.with_context(|| run.history())?;
-            // The two sides may have different rows from here on.
+            // Stop after a mismatch, because the sharded and unsharded tables may now have different rows.
             if run.has_failed {
                 break;
             }
@@ -67,7 +67,7 @@ impl Run<'_> {
     async fn step(&mut self) -> Result<()> {
         let table = self.any_table();
         if self.dice.chance(35) || self.columns(&table).await?.is_empty() {
-            // DDL would wait for open transactions.
+            // End both sessions' transactions first, because DDL would wait for them.
             self.end_transactions().await?;
             return self.define(&table).await;
         }

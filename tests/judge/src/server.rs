@@ -22,7 +22,7 @@ impl Server {
             .db_name(schema)
             .prefer_socket(true)
             .stmt_cache_size(0)
-            // Recursive queries over unusual rows may never end.
+            // Limit the execution time, because recursive queries over unusual rows may never end.
             .setup(vec!["SET max_execution_time = 2000, time_zone = '+00:00'"]);
         Ok(Conn::new(options).await?)
     }

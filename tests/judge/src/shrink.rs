@@ -53,7 +53,7 @@ pub fn smaller(sql: &[u8]) -> Vec<Vec<u8>> {
     texts
 }
 
-/// Whether a node of this kind is complete enough to replace its parent.
+/// Whether a syntax node of this kind is complete enough to replace its parent when a statement is shrunk.
 fn is_whole(kind: NodeKind) -> bool {
     !matches!(
         kind,

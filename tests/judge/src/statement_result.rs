@@ -142,7 +142,6 @@ impl StatementResult {
         }
     }
 
-    /// The error code, if the statement failed.
     pub fn code(&self) -> Option<u16> {
         match self {
             StatementResult::Failed { code, .. } => Some(*code),

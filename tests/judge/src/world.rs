@@ -32,9 +32,9 @@ pub struct World {
     /// The session has an `sql_mode` without strict mode.
     pub is_lenient: bool,
     pub key_limits: KeyLimits,
-    /// Rows per batch of a copy. `None`: so few that even small tables are copied in batches.
+    /// Rows per batch of a large INSERT .. SELECT. `None`: so few that even small tables need several batches.
     pub batch_rows: Option<usize>,
-    /// Overrides the planner's row threshold for a probe. `None`: the router's value.
+    /// Overrides how many rows a sorted page must skip before the planner first asks the shards for bounds.
     pub rows_worth_a_probe: Option<u64>,
     pub is_inner_query: bool,
     /// Whether there is a server to ask for views and triggers. If not, none are assumed to exist.

@@ -137,14 +137,14 @@ async fn an_update_reads_the_latest_rows_in_its_subqueries() -> Result<()> {
             "{sql}"
         );
     }
-    // In strict mode this is an error of the UPDATE, and only a warning of a SELECT.
+    // In strict mode, division by zero is an error in an UPDATE, although only a warning in a SELECT.
     let sql = b"UPDATE tag SET jobs = 1 / (SELECT MAX(state) FROM job)";
     assert_eq!(writer.run(sql).await?.code(), Some(1365));
     Ok(())
 }
 
 #[tokio::test]
-async fn a_large_copy_runs_in_batches() -> Result<()> {
+async fn a_large_insert_select_runs_in_batches() -> Result<()> {
     let (_server, mut writer) = start().await?;
     for (query, expected) in [
         ("SELECT id, owner FROM job", "100,5050"),
@@ -186,7 +186,7 @@ async fn every_plan_of_a_write_reads_the_latest_rows() -> Result<()> {
             format!("UPDATE job SET state = 1 WHERE {tagged}"),
             "job WHERE state = 1",
         ),
-        // With a variable, the tags are fetched into the statement itself.
+        // With a variable in the condition, the `tag` rows are fetched first and written into the UPDATE.
         (
             format!("UPDATE job SET state = 1 WHERE @@autocommit AND {tagged}"),
             "job WHERE state = 1",

@@ -16,7 +16,7 @@ const PAUSE_MAX: Duration = Duration::from_millis(200);
 pub trait Condition {
     type Value;
 
-    /// `None` means "not yet".
+    /// The awaited value, or `None` if the condition does not hold yet.
     fn value(self) -> anyhow::Result<Option<Self::Value>>;
 }
 

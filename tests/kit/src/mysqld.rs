@@ -165,13 +165,13 @@ pub fn program(name: &str) -> anyhow::Result<PathBuf> {
     Ok(program)
 }
 
-/// Where agents under test keep their own template of a data directory: beside the MySQL under test.
+/// Where agents under test keep a pre-initialised data directory: beside the MySQL installation.
 pub fn template_dir() -> Option<PathBuf> {
     let prefix = env::var_os("VT_MYSQL_PREFIX")?;
     Some(PathBuf::from(prefix).with_file_name("data"))
 }
 
-/// Creates the data directory of an empty server. It is a copy of a template, because initialising one takes seconds.
+/// Creates an empty server's data directory by copying a pre-initialised one, because initialising takes seconds.
 pub fn create_data(data: &Path) -> anyhow::Result<()> {
     let mut copy = Command::new("cp");
     let status = copy.arg("-r").arg(template()?).arg(data).status()?;
@@ -180,7 +180,7 @@ pub fn create_data(data: &Path) -> anyhow::Result<()> {
 }
 
 fn template() -> anyhow::Result<PathBuf> {
-    // One template per mysqld binary, because mysqld cannot start on the data of a newer version.
+    // Keep one pre-initialised directory per mysqld binary: mysqld cannot start on a newer version's data.
     let (mysqld, mut hasher) = (program("mysqld")?, DefaultHasher::new());
     (&mysqld, mysqld.metadata()?.modified()?, OPTIONS).hash(&mut hasher);
     let templates = cache()?.join("test-data");

@@ -11,11 +11,11 @@ use tokio::net::TcpSocket;
 
 /// All ports of a local cluster lie within this distance above its base port.
 const CLUSTER_SPAN: u16 = 400;
-/// Above the default ports of `vtctl local`, and below those that the kernel gives to outgoing connections.
+/// Ports for test clusters: above the defaults of `vtctl local`, and below the kernel's ephemeral ports.
 const CLUSTER_PORTS: std::ops::Range<u16> = 16_000..22_800;
 
-/// Linux lets a listener share the port of a socket that is bound with SO_REUSEADDR and does not listen. Until a
-/// server listens, connections to the address are refused.
+/// Reserves a free loopback port by binding it with SO_REUSEADDR without listening; Linux still lets a server listen on
+/// it. Until a server does, connections to the address are refused.
 pub fn address() -> SocketAddr {
     let socket = bind(0).expect("a free port on the loopback interface");
     let address = Box::leak(Box::new(socket)).local_addr();
@@ -26,14 +26,14 @@ pub fn addresses(count: usize) -> Vec<SocketAddr> {
     (0..count).map(|_| address()).collect()
 }
 
-/// A base port for `vtctl local up`. Other processes cannot get it until this one ends.
+/// Reserves a base port for `vtctl local up`. Other test processes cannot get it until this process exits.
 pub fn cluster_base() -> anyhow::Result<u16> {
     let locks = crate::cache::cache()?.join("test-ports");
     fs::create_dir_all(&locks)?;
     for base in CLUSTER_PORTS.step_by(CLUSTER_SPAN.into()) {
         let path = locks.join(base.to_string());
         let lock = File::create(&path).with_context(|| format!("create {}", path.display()))?;
-        // A cluster can outlive the process that started it.
+        // A free lock does not prove that the ports are free: a cluster can outlive the test that started it.
         let is_unused = || (base..base + CLUSTER_SPAN).all(|port| bind(port).is_ok());
         if lock.try_lock().is_ok() && is_unused() {
             std::mem::forget(lock);

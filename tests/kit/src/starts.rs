@@ -1,5 +1,5 @@
-//! Records each cluster and standalone server that a test starts, in the file that `VT_STARTS` names. After a whole
-//! run of the gate, `tidy` compares their numbers with its limits.
+//! Records each cluster and standalone server that a test starts, in the file that `VT_STARTS` names. After a full run
+//! of the test suite, the `tidy` checks fail if too many were started.
 
 use std::{env, fs::File, io::Write as _};
 

@@ -23,7 +23,7 @@ mod world;
 
 use crate::runs::{RunOptions, RunResult, Simulation};
 
-/// A rule that the models break on purpose, to show that a check notices.
+/// A rule of atomic commit that the simulation breaks on purpose, to show that a check detects the bug.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Sabotage {
     BelievesAnyPrimary,

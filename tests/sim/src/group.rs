@@ -3,8 +3,8 @@
 //!
 //! It uses one thread, no real time and no I/O, so the same seed gives the same run. Each run has two phases. First
 //! faults are injected, and no safety property may be violated. Then all faults are repaired, and within
-//! [`LIVENESS_MS`] the group must be complete and serve requests. Here the replicated log is the production code; in
-//! `sim` the agents are.
+//! [`LIVENESS_MS`] the group must be complete and serve requests. This simulation runs the real raft log, whereas
+//! [`crate::failover`] models the log and runs the real agents.
 
 mod client;
 mod client_loop;

@@ -183,7 +183,7 @@ pub struct Seeds {
 }
 
 impl Seeds {
-    /// Asserts that the runs of 1/`share` of the seeds pass, or replays the single seed that was requested.
+    /// Runs the default number of seeds divided by `share` and asserts that all pass, or replays one chosen seed.
     pub fn hold<S: Simulation>(&self, share: u64, simulation: impl Fn(u64) -> S + Sync) {
         if let Some(seed) = self.number("SEED") {
             return replay(seed, &simulation(seed));

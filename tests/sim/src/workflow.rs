@@ -1,17 +1,17 @@
-//! A deterministic simulation of one workflow under writes and faults, in virtual time.
+//! A deterministic simulation of one workflow (an online table copy) under writes and faults, in virtual time.
 //!
-//! Production code decides: the coordinator's steps, the operator's requests, the orders, what routers hold, what a new
-//! session of the engine does first, and the RENAME TABLE. The server, the engine's statements and the routers are
-//! models. A replica set is one server that keeps every acknowledged commit; [`crate::failover`] tests that it does.
-//! `world` runs the kinds that copy within one server, and `moves` those that copy to another replica set.
+//! Production code handles the coordinator's steps, the operator's requests, the agents' orders, which statements
+//! routers hold, how the copy engine resumes, and the RENAME TABLE. The server, the engine's statements and the routers
+//! are models. A replica set is one server that keeps every acknowledged commit; [`crate::failover`] tests that.
+//! `world` runs the workflows that copy within one server, and `moves` those that copy to another replica set.
 //!
 //! Ten properties are checked, and a violation begins with its number:
 //!
 //! 1. After each commit of the engine, a copied row equals its original, unless the log has a later change of it.
 //! 2. The tables in use have every acknowledged write once, in the right shard.
 //! 3. No write goes to the tables that are not in use.
-//! 4. The old and the new tables are never both out of place, and never both in place after a switch.
-//! 5. A hold or a lock ends within 10 s, if a coordinator leads and is heard.
+//! 4. Either the old or the new tables are always in place, and never both after the cut-over.
+//! 5. Held statements and table locks are released within 10 s, if a coordinator leader is reachable.
 //! 6. A finished workflow leaves only the tables in use.
 //! 7. A cancelled workflow leaves the schemas as they were before, whichever step it had reached.
 //! 8. The saved position names only transactions that the server has kept.
@@ -28,7 +28,7 @@ mod world;
 
 use crate::runs::{RunOptions, RunResult, Simulation};
 
-/// The workflow of a run, and the keyspace that it finds.
+/// The kind of workflow that a run simulates, and the keyspace's shards at its start.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Scenario {
     /// An unsharded keyspace gets two shards.
@@ -41,14 +41,14 @@ pub enum Scenario {
     Split,
     /// Two of four shards become one.
     Merge,
-    /// One of two shards moves.
+    /// One of two shards moves to another replica set by copying its rows.
     MoveByCopy,
     /// An unsharded keyspace moves to an empty replica set.
     MoveByClone,
     MoveTables,
 }
 
-/// A rule that the models break on purpose, to show that a check notices.
+/// A rule of workflows that the simulation breaks on purpose, to show that a check detects the bug.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Sabotage {
     ReadsUnacknowledged,
@@ -59,15 +59,15 @@ pub enum Sabotage {
     KeepsLock,
     LosesLoggedTransaction,
     ReadsFirstShardOnly,
-    /// The giver of a move reports its position without closing its copy.
+    /// At a move's cut-over, the source reports its final GTID position without blocking writes first.
     StaysOpen,
-    /// The giver opens its copy again when it has heard nothing for a second.
+    /// A move's source allows writes again by itself after a second without a new order.
     ReopensByItself,
-    /// The giver does not open its copy after an attempt that was given up.
+    /// A move's source keeps blocking writes after a cut-over was abandoned.
     StaysClosed,
-    /// The taker reports a position of its own that is from before the last changes.
+    /// A move's target reports its own GTID position from before it applied the last changes.
     ReportsEarlyOpening,
-    /// The least advanced clone becomes primary.
+    /// In a move by CLONE, the cloned tablet with the fewest transactions becomes the new primary.
     ElectsAnyClone,
     /// The old primary reports a commit that still waits for its replicas.
     ReportsUnacknowledged,
@@ -76,7 +76,7 @@ pub enum Sabotage {
 #[derive(Clone, Debug)]
 pub struct Plan {
     pub seed: u64,
-    /// None: the seed chooses a schema change or a first sharding.
+    /// The workflow to run. With `None`, the seed chooses an ALTER TABLE or sharding an unsharded keyspace.
     pub scenario: Option<Scenario>,
     pub sabotage: Option<Sabotage>,
     run_options: RunOptions,

@@ -11,7 +11,7 @@ use vt_proto::wire::{self, agent_uplink_client::AgentUplinkClient};
 /// An unanswered report is repeated after this long: the registration may have conflicted with another tablet's.
 const REPORT_AGAIN: Duration = Duration::from_millis(300);
 const REPORTS_MAX: usize = 100;
-/// Tablets of one replica set.
+/// The number of tablets in each replica set.
 pub const TABLETS_PER_SET: usize = 3;
 
 /// The replica set of the tablet with this number.
@@ -27,7 +27,7 @@ pub async fn register(channel: Channel, number: usize) -> anyhow::Result<()> {
     let answers = uplink.attach(ReceiverStream::new(receiver)).await?;
     let mut answers = answers.into_inner();
     for _ in 0..REPORTS_MAX {
-        // A desired state is sent to tablets that have a record.
+        // Any answer proves the registration, because only registered tablets are sent a desired state.
         match timeout(REPORT_AGAIN, answers.message()).await {
             Ok(Ok(Some(_))) => return Ok(()),
             Ok(Ok(None)) => bail!("the stream has ended"),

@@ -14,7 +14,7 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 /// All clients share at most this many connections, as concurrent requests of a real cluster's processes do.
 pub const CONNECTIONS_MAX: usize = 16;
-/// Bytes of a small value.
+/// The size in bytes of each value that the benchmark writes.
 pub const VALUE_BYTES: usize = 200;
 
 /// A member's client address, and the certificates that clients present there (`None` without TLS).
@@ -61,7 +61,7 @@ impl fmt::Display for ApiEndpoint {
     }
 }
 
-/// One client with one record of its own.
+/// A benchmark client of Vitrail's coordinator or of etcd. Each client reads and writes its own record.
 pub trait Client: Sized + Send + 'static {
     /// A stream of changes to a record.
     type Watch: Send + 'static;

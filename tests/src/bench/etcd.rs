@@ -129,7 +129,7 @@ impl Etcd {
     }
 }
 
-/// Changes of one key; the sender keeps the stream open.
+/// A watch on one etcd key. The request sender is kept only to keep the stream open.
 pub struct Watch {
     responses: Streaming<WatchResponse>,
     _requests: tokio::sync::mpsc::Sender<WatchRequest>,

@@ -26,7 +26,7 @@ const ASK_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long a member may take to exit after SIGTERM.
 const STOP_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// One member, running or not.
+/// One server process of the benchmarked group, running or stopped.
 struct Member {
     program: PathBuf,
     arguments: Vec<String>,
@@ -35,7 +35,7 @@ struct Member {
     child: Option<Child>,
 }
 
-/// Three members of one system.
+/// A three-member group of Vitrail coordinators or of etcd servers.
 pub struct Group {
     pub name: &'static str,
     /// The certificates that clients present; `None` without TLS.

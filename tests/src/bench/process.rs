@@ -13,7 +13,7 @@ pub fn cpu_seconds(pids: &[u32]) -> anyhow::Result<f64> {
     for pid in pids {
         let path = format!("/proc/{pid}/stat");
         let text = fs::read_to_string(&path).with_context(|| format!("read {path}"))?;
-        // The name in parentheses may hold blanks; user and system time are the 12th and 13th fields behind it.
+        // The process name in parentheses may contain spaces. User and system time are fields 12 and 13 after it.
         let fields = text.rsplit_once(')').map_or("", |(_, fields)| fields);
         let numbers = fields.split_ascii_whitespace().skip(11).take(2);
         for number in numbers {

@@ -55,7 +55,7 @@ impl Figure {
         }
     }
 
-    /// Whether the goal is met; None where there is none or the peer was not measured.
+    /// Whether the goal is met; `None` if there is no goal, or it needs a figure of etcd that was not measured.
     pub fn met(&self) -> Option<bool> {
         match self.goal {
             Goal::RatioAtLeast(ratio) => self.ratio().map(|found| found >= ratio),

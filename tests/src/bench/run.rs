@@ -183,12 +183,12 @@ async fn rounds(
 /// A load metric: its name, its unit, a function that reads it from a sample, and its goal.
 type Row = (&'static str, &'static str, fn(&Sample) -> f64, Goal);
 
-/// Medians of all rounds.
+/// The figures for one operation and client count: for each system, the median over all rounds of load.
 fn of_load(operation: Operation, count: usize, ours: &[Sample], etcd: &[Sample]) -> Vec<Figure> {
     let of =
         |samples: &[Sample], pick: fn(&Sample) -> f64| median(samples.iter().map(pick).collect());
     let twice = match (operation, count) {
-        // A single client only waits for the disk and the other members; there is nothing to batch.
+        // No goal for a single writer: it only waits for the disk and the other members, so batching cannot help.
         (Operation::Write, 1) => Goal::None,
         _ => Goal::RatioAtLeast(2.0),
     };
@@ -264,7 +264,6 @@ async fn start(ours: &mut Group, etcd: &mut Group) -> anyhow::Result<Vec<Figure>
     ])
 }
 
-/// Prints a progress message.
 pub fn say(what: &str) {
     eprintln!("bench: {what}");
 }

@@ -39,7 +39,7 @@ const SETTLE: Duration = Duration::from_secs(5);
 const PAUSE: Duration = Duration::from_millis(200);
 /// How long a switchover may take to begin and to end.
 const SWITCHOVER_TIMEOUT: Duration = Duration::from_secs(10);
-/// Enough to read all the events that a group keeps.
+/// The limit for listing audit events: high enough to get all that the coordinators keep.
 const EVENTS_READ: u32 = 10_000;
 const REASONS_SHOWN: usize = 12;
 const POLL: Duration = Duration::from_millis(10);

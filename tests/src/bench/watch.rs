@@ -28,7 +28,7 @@ struct Missing {
     none: Notify,
 }
 
-/// Open watches of one system.
+/// The open watches on one record, in Vitrail's coordinators or in etcd.
 pub struct Watchers<C: Client> {
     name: &'static str,
     writer: C,

@@ -17,7 +17,7 @@ use vt_tests::{
 const PROGRAMS: &[&str] = &["vt-coordinator", "vt-agent", "vtctl"];
 /// The argument that tells this program that it is already inside its namespaces.
 const INSIDE: &str = "--inside";
-/// Trials of each event, unless another number is given.
+/// The default number of benchmark trials for each kind of fault.
 const TRIALS: usize = 20;
 const USAGE: &str = "usage: chaos bench [TRIALS [EVENT...]] | chaos matrix [--list | --fresh | --unhurried] [ROW...] | chaos soak [--restore-every MINUTES] MINUTES [SEED]";
 /// Minutes between two restores of a soak, unless another number is given.
@@ -97,7 +97,7 @@ fn run_matrix(arguments: &[String], is_fresh: bool, is_unhurried: bool) -> anyho
         // Write the results so far, so that an interrupted run still leaves them.
         fs::write("chaos.json", serde_json::to_string_pretty(&lines)?)?;
     }
-    // Retry scenarios that were only late: bounds are 99th percentiles, and a shared machine's disk sometimes stalls.
+    // Retry scenarios that only missed a time limit: the limits are 99th percentiles, and disks sometimes stall.
     let is_late = |line: &&mut matrix::ScenarioResult| !is_unhurried && line.is_only_late();
     for line in lines.iter_mut().filter(is_late) {
         println!("{} {} was late: once more", line.number, line.name);

@@ -15,7 +15,7 @@ use serde::Deserialize;
 use super::{FRONT, HOSTS, KEYSPACE, alias, testbed::Testbed};
 use crate::cluster::writer::{self, Ledger};
 
-/// Long, because a restore may have to apply the binary log of many soak phases.
+/// The timeout of a backup or restore. It is long, because a restore may replay much of a soak test's binary log.
 const WORK_LIMIT: Duration = Duration::from_secs(1_200);
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// The keyspace that tables are restored into.

@@ -52,7 +52,7 @@ const ROWS: &[Row] = &[
     ),
 ];
 
-/// The names of the events that can be benchmarked.
+/// The names of the faults that can be benchmarked.
 pub fn names() -> Vec<&'static str> {
     ROWS.iter().map(|row| row.name).collect()
 }
@@ -66,7 +66,7 @@ pub struct Timings {
     failed: usize,
     gap_p50: Option<u128>,
     gap_max: Option<u128>,
-    /// The median of each phase. These do not add up to the median gap.
+    /// The median duration of each phase of the failover. These need not add up to the median write outage.
     phases: String,
     target_p50: u128,
     target_p99: u128,
@@ -95,7 +95,6 @@ impl Timings {
         }
     }
 
-    /// Whether every trial passed.
     pub fn is_good(&self) -> bool {
         self.failed == 0
     }

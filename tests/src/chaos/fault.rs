@@ -30,7 +30,7 @@ pub enum Fault {
 }
 
 impl Fault {
-    /// The coordinator to make leader before the fault, so that a fault aimed only at the primary spares the leader.
+    /// The host whose coordinator must be leader before the fault; only `CutHostOfLeader` hits that host.
     pub fn leader(self, primary: usize) -> usize {
         match self {
             Self::CutHostOfLeader => primary,

@@ -113,7 +113,7 @@ impl Files {
         self.login(host, ROUTER_PORT, USER)
     }
 
-    /// The routers' own login at the mysqld of a host.
+    /// The routers' MySQL account (`vt_app`), for connecting directly to a host's mysqld.
     pub fn mysqld(&self, host: usize) -> Login {
         self.login(host, MYSQLD_PORT, "vt_app")
     }

@@ -22,16 +22,16 @@ use crate::testbed::{disk::Disk, network};
 
 /// The size in bytes of a mysqld's filesystem: enough for a small server and a run's binary logs.
 const DISK_SIZE: u64 = 2 * 1024 * 1024 * 1024;
-/// Bytes of a coordinator's filesystem.
+/// The size in bytes of a coordinator's filesystem.
 const COORDINATOR_DISK_SIZE: u64 = 256 * 1024 * 1024;
 /// A killed process exits within this time, unless its disk is frozen.
 const DEATH_TIMEOUT: Duration = Duration::from_secs(20);
-/// The only environment variables that programs inherit, since services get no more. An inherited SSL_CERT_FILE once
-/// cost replicas 20 ms of CPU time per connection.
+/// The only environment variables passed to the programs under test, as for a real service. An inherited SSL_CERT_FILE
+/// once cost replicas 20 ms of CPU time per connection.
 const KEPT_VARIABLES: [&str; 3] = ["PATH", "VT_MYSQL_PREFIX", "RUST_LOG"];
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
-/// What runs on a host.
+/// A kind of process that runs on a test host.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Program {
     Coordinator,
@@ -198,7 +198,7 @@ impl Host {
     }
 }
 
-/// Whether a killed process may still hold files. Its program can no longer be identified before it releases them.
+/// Whether a killed process is still exiting, and so may hold files although its program is no longer identifiable.
 fn is_dying(pid: Pid) -> bool {
     let status = fs::read_to_string(format!("/proc/{pid}/stat"));
     let after_name = status.as_deref().unwrap_or_default().rsplit_once(") ");

@@ -31,7 +31,7 @@ pub struct ScenarioResult {
     pub unknown: usize,
     pub wrong: Vec<String>,
     pub late: Vec<String>,
-    /// The gap of the first attempt, if the scenario was repeated because it had only exceeded a time limit.
+    /// The longest write outage of the first attempt, if the scenario was repeated for missing a time limit.
     pub first_gap_ms: Option<u64>,
     pub seconds: u64,
 }
@@ -96,7 +96,7 @@ impl ScenarioResult {
         self.wrong.is_empty() && self.late.is_empty()
     }
 
-    /// Whether it passed only because of the tolerance for a busy machine.
+    /// Whether the scenario exceeded its write outage limit, but passed within the tolerance for a busy machine.
     fn is_tolerated(&self) -> bool {
         self.is_right() && self.bound_ms.is_some_and(|bound| self.gap_ms > bound)
     }

@@ -49,7 +49,7 @@ const UNTOUCHED_GAP: Duration = Duration::from_millis(500);
 pub struct PlayResult {
     /// The longest time between two successful writes before the faults were repaired.
     pub gap: Duration,
-    /// When that gap ended. If it is too long, the events up to this time explain why.
+    /// When the longest write gap ended. The events up to this time explain a gap that is too long.
     pub gap_end: Option<SystemTime>,
     /// The longest time between two successful writes after the faults were repaired.
     pub gap_healing: Duration,
@@ -170,7 +170,7 @@ struct RunningScenario<'a> {
     stage: Stage<'a>,
     writers: Writers,
     readers: Readers,
-    /// The sharded workload, if the test cluster has two replica sets.
+    /// The writers of the sharded keyspace, if the test cluster has two replica sets.
     sharded: Option<Workload>,
     before: ReplicaSet,
     /// The sequence number of the newest event before the scenario.
@@ -361,7 +361,7 @@ impl<'a> RunningScenario<'a> {
             outcome.errors.push(format!("{error:#}"));
         }
         outcome.events = self.stage.bed.events_after(self.seen).await?;
-        // Use the state from the scenario's start; `Moves` steps advance a separate copy of the epoch.
+        // Compare with the epoch at the scenario's start, not with the one that each expected failover advances.
         let before = ReplicaSet {
             primary: None,
             ..self.before
@@ -390,7 +390,7 @@ impl<'a> RunningScenario<'a> {
             ));
         }
         let moved = outcome.events.iter().find(|event| moves(event));
-        // With two replica sets, the event may be about the other one.
+        // Skip this check with two replica sets: the failover event may be about the other set.
         if let (0, Some(event), None) = (most, moved, bounds.untouched) {
             let told = format!("{}: {}", event.kind, event.message);
             outcome.wrong.push(format!("a failover was begun: {told}"));

@@ -1,4 +1,4 @@
-//! A transaction that one client prepares and another commits, while its server may be taken out of service.
+//! An XA transaction that one client prepares and another commits, while its server may be taken out of service.
 
 use std::time::Duration;
 

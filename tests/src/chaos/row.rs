@@ -15,7 +15,7 @@ const EPOCHS_ANY: u64 = 99;
 /// A fault scenario: its steps and its expectations. Times are in milliseconds.
 #[derive(Clone, Debug)]
 pub struct Row {
-    /// The number in the list of scenarios, with a letter if the scenario has several variants.
+    /// The scenario's number, with a letter for each of several variants, as in `4b`.
     pub number: &'static str,
     pub name: &'static str,
     /// The expected outcome, in words.
@@ -23,9 +23,9 @@ pub struct Row {
     pub steps: &'static [ScenarioStep],
     /// The host whose coordinator is the leader when the scenario starts.
     pub leader: Who,
-    /// One trial runs for each value, as the duration of its [`Step::Swept`]. If empty, there is one trial.
+    /// One trial runs for each value, which sets the length in ms of its variable pause. If empty, one trial runs.
     pub swept: &'static [u64],
-    /// The fewest and the most new epochs.
+    /// The minimum and maximum number of primary changes (new epochs) that the scenario may cause.
     pub epochs: (u64, u64),
     /// The longest allowed time between two writes, from the first step until the faults are repaired.
     pub gap_ms: Option<u64>,

@@ -1,5 +1,4 @@
-//! The fault scenarios, grouped by what fails, and those that cannot be run here. Their numbers are those of the
-//! scenario list.
+//! The numbered fault scenarios, grouped by what fails, and a list of those that cannot be run here.
 
 use super::row::Row;
 
@@ -13,7 +12,7 @@ mod networks;
 mod replication;
 mod sharded;
 
-/// The highest scenario number. The entries after it in the list are covered by the soak test.
+/// The highest number of a scenario that is scripted or listed in `OUT`. Later ones are left to the soak test.
 pub const SCENARIOS: u32 = 85;
 
 /// All runnable scenarios.

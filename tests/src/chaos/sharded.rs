@@ -36,7 +36,7 @@ pub struct Workload {
 pub struct Verdict {
     pub acknowledged: usize,
     pub unknown: usize,
-    /// Transactions that ended with error 9014.
+    /// The number of transactions that committed on only some replica sets (error 9014).
     pub partly_committed: usize,
     /// The longest time between two single-shard writes to the untouched replica set.
     pub untouched_gap: Duration,

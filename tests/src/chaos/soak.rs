@@ -30,7 +30,7 @@ use super::{
     testbed::Testbed,
 };
 
-/// The range for the number of scenarios in a phase. Two overlapping ones are common; three are severe.
+/// The minimum and maximum number of fault scenarios that overlap in one phase of a soak test.
 const ROWS: (u64, u64) = (1, 3);
 /// The delay between the starts of two scenarios in a phase, so that one may start during or after a failover.
 const APART_MS: (u64, u64) = (0, 4_000);
@@ -149,7 +149,7 @@ pub async fn run(
     }
     let is_sharded = env::var("VT_SOAK_SHARDED").is_ok_and(|value| value == "1");
     if is_sharded {
-        // After the schedule, so that only the first set is backed up: restores read only its table.
+        // Add the second replica set after scheduling backups, so that only the first, which is restored, gets them.
         sharded::prepare(bed).await?;
     }
     let began = Instant::now();
@@ -172,7 +172,7 @@ pub async fn run(
         line.gap_ms = line.gap_ms.max(outcome.gap.as_millis());
         line.whole_ms = line.whole_ms.max(outcome.whole.as_millis());
         line.wrong.extend(outcome.wrong);
-        // Reservoir sampling: each phase since the last restore is equally likely to be chosen, with one ledger kept.
+        // Reservoir sampling: pick the next restore point uniformly from the phases since the last restore.
         phases += 1;
         if random.between(1, phases) == 1 {
             moment = Moment::of(&outcome.ledger, random.between(0, 1_000) as u32);

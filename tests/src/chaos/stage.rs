@@ -30,7 +30,7 @@ const STATEMENT_TIMEOUT: Duration = Duration::from_secs(10);
 const BOOT_ID: &str = "/proc/sys/kernel/random/boot_id";
 /// The pause before a refused switchover is retried.
 const REFUSED_PAUSE: Duration = Duration::from_millis(500);
-/// A busy loop that ends by itself, so that the test cluster's other work, as in a soak, also gets CPU time.
+/// A shell busy loop for CPU overload. It ends after 30 s, so that it cannot starve the rest of a soak test.
 const BUSY: &str = "while (( SECONDS < 30 )); do :; done";
 /// A write that waits for an acknowledgement, in a table that no check reads.
 const COMMIT: &str = "INSERT INTO commerce.waiting () VALUES ()";
@@ -40,7 +40,7 @@ const SESSION_PAUSE: Duration = Duration::from_millis(20);
 /// The test cluster, with the state of the scenario that is running on it.
 pub struct Stage<'a> {
     pub bed: &'a mut Testbed,
-    /// The host that was primary.
+    /// The host whose tablet was the primary when the scenario started.
     primary: usize,
     /// How the last switchover ended.
     pub switchover: Option<anyhow::Result<String>>,
@@ -261,7 +261,7 @@ impl<'a> Stage<'a> {
 
     fn load(&mut self, host: usize, load: Load) -> anyhow::Result<()> {
         match load {
-            // A client that gets a connection holds it until it is cut.
+            // Each client that gets a connection keeps it busy with a long sleep.
             Load::Sessions(count) => self.sessions(host, count, "DO SLEEP(60)"),
             Load::Commits(count) => self.sessions(host, count, COMMIT),
             Load::Processors(count) => {

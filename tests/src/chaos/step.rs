@@ -9,9 +9,9 @@ use super::host::Program;
 pub enum Who {
     /// The host of the original primary.
     Primary,
-    /// The host after the primary's; its tablet is an acker.
+    /// The host after the primary's; its tablet is the first semi-sync replica.
     First,
-    /// The other acker.
+    /// The host two after the primary's; its tablet is the second semi-sync replica.
     Second,
     Replicas,
     /// The host of the current or incoming primary.
@@ -49,9 +49,9 @@ pub enum ScenarioStep {
     Isolate(Who),
     /// Drops packets from the first hosts to the second.
     Cut(Who, Who),
-    /// Like `Cut`, but only for connections to coordinators.
+    /// Drops packets from the first hosts to the coordinator port of the second.
     CutControl(Who, Who),
-    /// Like `Cut`, but only for connections to mysqlds.
+    /// Drops packets from the first hosts to the mysqld port of the second.
     CutData(Who, Who),
     /// Drops data from the first hosts to the mysqlds of the second. The other direction and TCP ACKs still work.
     CutAcknowledgements(Who, Who),
@@ -75,13 +75,13 @@ pub enum ScenarioStep {
     LosePower(Who),
     /// Runs statements on the host's mysqld, with a fully privileged account.
     Sql(Who, &'static [&'static str]),
-    /// Like `Sql`, without waiting for the result.
+    /// Starts statements on the host's mysqld with a fully privileged account, without waiting for the result.
     Begin(Who, &'static [&'static str]),
     /// Starts one statement as the host's root user, without waiting for the result.
     BeginAsRoot(Who, &'static str),
     /// Runs statements on the host's mysqld, and keeps the session open.
     Hold(Who, &'static [&'static str]),
-    /// Like `Hold`, with the applications' account.
+    /// Runs statements on the host's mysqld with the applications' account, and keeps the session open.
     HoldAsClient(Who, &'static [&'static str]),
     Load(Who, Load),
     /// A client prepares an XA transaction and disconnects.
@@ -106,7 +106,7 @@ pub enum ScenarioStep {
 
     /// Expects another tablet to serve as primary in a later epoch, and writes to resume.
     Moves,
-    /// Like `Moves`, for the second replica set.
+    /// Expects another tablet of the second replica set to serve as its primary in a later epoch.
     SecondSetMoves,
     /// Expects writes to continue, on any primary.
     Writes,

@@ -34,7 +34,7 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
 /// The polling interval. Each poll starts a program, which takes CPU time from the servers on a two-core machine.
 const POLL_INTERVAL: Duration = Duration::from_millis(300);
 
-/// Everything that runs on a host.
+/// All kinds of process that run on a test host.
 pub const EVERYTHING: &[Program] = &[
     Program::Coordinator,
     Program::Agent,
@@ -42,7 +42,7 @@ pub const EVERYTHING: &[Program] = &[
     Program::Mysqld,
 ];
 
-/// A running cluster. Its processes end with the namespaces.
+/// A running test cluster. Its processes are killed when its Linux namespaces are removed.
 pub struct Testbed {
     pub files: Files,
     pub hosts: Vec<Host>,
@@ -117,8 +117,8 @@ impl Testbed {
         self.wait_until_whole(limit).await
     }
 
-    /// Restarts the agents to reset their back-off. Trials kill the same servers soon after their start, and an agent
-    /// waits ever longer before it restarts a mysqld that keeps exiting.
+    /// Restarts the agents to reset their restart back-off. Trials kill the same mysqld repeatedly, and its agent would
+    /// otherwise wait longer each time before restarting it.
     pub async fn forget_ends(&mut self) -> anyhow::Result<()> {
         for host in &mut self.hosts {
             host.kill(&[Program::Agent])?;

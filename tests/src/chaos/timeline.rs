@@ -1,4 +1,4 @@
-//! Breaks a write outage down into phases, as `vtctl why` reports them, and adds the time after those.
+//! Breaks a write outage down into the phases that `vtctl why` reports, plus the time until a client's next response.
 
 use std::time::SystemTime;
 
@@ -35,7 +35,7 @@ struct TimelineStep {
 }
 
 impl Why {
-    /// The phases in the order in which they happened, to the end of the gap.
+    /// The phases of the primary change in order, plus a last one that lasts until writes resumed at `gap_end`.
     pub fn phases(self, gap_end: Option<SystemTime>) -> Vec<Phase> {
         let Some(mut change) = self.change else {
             return Vec::new();

@@ -29,7 +29,7 @@ const FAILOVER_LIMIT: Duration = Duration::from_secs(15);
 pub struct TrialResult {
     /// The longest time between two successful writes; `None` if writes resumed only after the repair.
     pub gap: Option<Duration>,
-    /// The phases of the gap; empty if the fault needs no change of primary.
+    /// The phases of the write outage; empty if the fault needs no change of primary.
     pub phases: Vec<Phase>,
     /// The time until the cluster was healthy: from the fault if it recovers by itself, otherwise from the repair.
     pub whole: Duration,

@@ -91,8 +91,8 @@ pub async fn check(cluster: &LocalCluster, keyspace: &str, ledger: &Ledger) -> a
     check_lost(&listed, &holding(any, keyspace).await?.executed)
 }
 
-/// Checks the lost transactions that former primaries list: none of them was executed, and together with the executed
-/// ones of the same server they form a range without gaps, starting at 1.
+/// Checks the output of `vtctl lost list`: no lost transaction is in `executed`, and each former primary's lost and
+/// executed transactions together form a GTID range from 1 without gaps.
 fn check_lost(listed: &str, executed: &GtidSet) -> anyhow::Result<()> {
     let listed: Lost = serde_json::from_str(listed)?;
     for kept in &listed.kept {

@@ -40,7 +40,7 @@ const TIME_ZONE: &str = "CET-1CEST,M3.5.0,M10.5.0/3";
 /// Lines of each log that a failed test shows.
 const LOG_LINES: usize = 25;
 
-/// The replica set of the cluster's tablets, and the other one where there are two.
+/// The name of the test cluster's first replica set. The next constant names the second, if there is one.
 pub const REPLICA_SET: &str = "main";
 pub const SECOND_SET: &str = "second";
 pub const TABLETS: usize = 3;
@@ -78,7 +78,7 @@ impl LocalCluster {
         Ok(cluster)
     }
 
-    /// A new directory, in which the caller starts the cluster.
+    /// Creates an empty cluster directory, in which the caller starts the cluster.
     pub async fn stopped() -> anyhow::Result<Self> {
         // The path is short, because Unix socket paths have a length limit.
         let cluster = Self::at(TempDir::with_prefix("vt-")?.keep()).await?;
@@ -86,7 +86,7 @@ impl LocalCluster {
         Ok(cluster)
     }
 
-    /// One replica set, with a small filesystem for each tablet. Needs root.
+    /// Starts a cluster of one replica set, with a small separate filesystem for each tablet. Needs root.
     pub async fn up_on_disks() -> anyhow::Result<Self> {
         Self::up_on_disks_of(DISK_BYTES).await
     }
@@ -203,7 +203,7 @@ impl LocalCluster {
         drop(child);
         let stat = fs::read_to_string(format!("/proc/{pid}/stat"))?;
         let fields = stat.rsplit_once(") ").map(|(_, fields)| fields);
-        // After the state, the 3rd field, the start time is the 22nd.
+        // The start time is field 22 of /proc/PID/stat, and `fields` begins at field 3.
         let start_ticks = fields.and_then(|fields| fields.split(' ').nth(19));
         let start_ticks: u64 = start_ticks.context("a start time")?.parse()?;
         let boot_id = fs::read_to_string("/proc/sys/kernel/random/boot_id")?;
@@ -304,7 +304,7 @@ impl LocalCluster {
             .collect()
     }
 
-    /// The router's own login at the mysqld of a tablet.
+    /// The routers' MySQL account (`vt_app`), for connecting directly to a tablet's mysqld.
     pub async fn mysqld(&self, alias: &str) -> anyhow::Result<Login> {
         let overview = self.overview().await?;
         let address = overview.agent(alias).mysqld.clone().unwrap_or_default();
@@ -440,7 +440,7 @@ fn report(done: anyhow::Result<()>) {
     }
 }
 
-/// Waits until no other test of the same programs has a cluster; the test runner's time limit bounds it.
+/// Takes the lock that allows one test cluster at a time. Only the test runner's time limit bounds the wait.
 async fn turn(bin_dir: &Path) -> anyhow::Result<File> {
     let path = bin_dir.join("cluster-tests.lock");
     let file = File::create(&path).with_context(|| format!("create {}", path.display()))?;

@@ -1,8 +1,8 @@
-//! Runs a scenario on a cluster. Starting a cluster takes longer than most scenarios, so those of the gate share one.
+//! Runs a scenario on a cluster. Starting a cluster takes longer than most scenarios, so the regular tests share one.
 //!
 //! Each test is a process of its own, so the shared cluster lives in the folder that `VT_SHARED_CLUSTER` names, and
-//! `tests/scripts/run-tests` removes it at the end. A scenario that passes leaves it healthy and empty. After any other
-//! end, the next scenario starts a new one.
+//! `tests/scripts/run-tests` removes it at the end. A scenario that passes leaves it healthy and empty. If a scenario
+//! fails or is killed, the next one starts a new cluster.
 
 use std::{env, fs, path::PathBuf};
 

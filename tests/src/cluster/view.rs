@@ -6,7 +6,7 @@ use serde::Deserialize;
 #[derive(Clone, Debug, Deserialize)]
 pub struct Overview {
     pub processes: Vec<Process>,
-    /// None while no coordinator answers.
+    /// The replica set's state; `None` while no coordinator answers.
     pub replica_set: Option<ReplicaSet>,
     /// Why the replica set is unavailable, or what it lacks to be healthy.
     pub missing: Option<String>,
@@ -67,7 +67,7 @@ pub struct Report {
     pub replication: Option<Replication>,
 }
 
-/// The two threads of a replica: `on`, `off` or `connecting`.
+/// The states of a replica's I/O and SQL threads: `on`, `off` or `connecting`.
 #[derive(Clone, Debug, Deserialize)]
 pub struct Replication {
     pub io: String,

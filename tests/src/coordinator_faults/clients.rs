@@ -33,7 +33,7 @@ const ANSWER_MS: (u64, u64) = (100, 2_000);
 const PATIENCE: Duration = Duration::from_secs(30);
 /// The percentage of writes that are given up after the first missing response.
 const IMPATIENT_PERCENT: u64 = 10;
-/// Percent of the writes that delete.
+/// The percentage of writes that delete their record.
 const DELETES_PERCENT: u64 = 10;
 /// The pause between two operations of a client, in milliseconds.
 const THINK_MS: (u64, u64) = (0, 15);
@@ -62,7 +62,6 @@ pub struct Client {
     member: usize,
 }
 
-/// The name of a record.
 pub fn record(number: usize) -> String {
     format!("k{number}")
 }

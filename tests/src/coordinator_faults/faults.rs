@@ -1,4 +1,4 @@
-//! Runs a fault plan on the fixture in its own thread, and logs it in the diary. It detects unexpected member exits.
+//! Injects the planned faults into the coordinators on a separate thread, logs them, and detects unexpected exits.
 
 use std::{
     sync::{
@@ -31,7 +31,7 @@ pub struct Faults {
     pub diary: Arc<Diary>,
     pub observed: Arc<Observed>,
     pub random: Random,
-    /// Set from outside to end early.
+    /// Set by another thread to stop injecting faults early.
     pub stop: Arc<AtomicBool>,
 }
 

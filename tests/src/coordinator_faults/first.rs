@@ -1,5 +1,5 @@
-//! Sets up what the first operation needs: a leader, a replica set (created by a tablet's first report), and a keyspace
-//! on it.
+//! Prepares the coordinators for the test clients: waits for a leader, registers a tablet to create a replica set, and
+//! creates a keyspace on it.
 
 use std::time::{Duration, Instant};
 
@@ -50,7 +50,7 @@ async fn make_keyspace(agent: &Register, operator: &Register, member: usize) -> 
     let request = wire::CreateKeyspaceRequest {
         name: KEYSPACE.to_owned(),
         replica_set: REPLICA_SET.to_owned(),
-        // No request id: a refusal is remembered under its id, and this request repeats until the replica set exists.
+        // No request id: a refusal is cached under its id, and would be returned to every retry.
         request_id: String::new(),
         ..Default::default()
     };

@@ -13,7 +13,7 @@ pub enum Whom {
     Leader,
     Follower,
     Member(usize),
-    /// The leader and one more: no majority is left.
+    /// The leader and one other member, so that no majority is left.
     Two,
     All,
 }
@@ -35,9 +35,9 @@ impl fmt::Display for Whom {
 pub enum Injury {
     /// Kills the process with SIGKILL.
     Kill,
-    /// SIGKILL, and what was not synced is lost.
+    /// Simulates a power loss: kills the process and discards its unsynced writes.
     LosePower,
-    /// SIGTERM: leadership is handed over.
+    /// Stops the process with SIGTERM, so that it transfers leadership first.
     Stop,
     /// Pauses the process with SIGSTOP.
     Pause,

@@ -10,7 +10,7 @@ use vt_sim::check::{
     revisions::TimedAnswer,
 };
 
-/// A history that many clients write at once.
+/// The history of calls and responses, to which many clients append concurrently.
 #[derive(Debug)]
 pub struct Recorder {
     began: Instant,

@@ -30,7 +30,7 @@ pub enum Failure {
     Unforeseen(String),
 }
 
-/// One client's connections.
+/// One client's gRPC connections, one to each coordinator.
 #[derive(Clone)]
 pub struct Register {
     channels: Vec<Channel>,
@@ -133,7 +133,7 @@ fn change(change: &Change) -> wire::RecordChange {
     }
 }
 
-/// A record as members send it.
+/// Builds a test record in the protobuf form in which coordinators send it.
 #[cfg(test)]
 pub fn wire_record(record: &str, revision: u64, given: Option<&str>) -> wire::Record {
     wire::Record {

@@ -8,7 +8,6 @@ use anyhow::Context;
 use super::{MEMBERS, member::Member};
 use crate::testbed::{namespaces, network};
 
-/// The fixture: the coordinators under test.
 pub struct Testbed {
     pub members: Vec<Member>,
 }

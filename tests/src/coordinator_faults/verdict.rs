@@ -21,7 +21,7 @@ use super::{
 /// How long a repaired group may take until every member is up to date and answers.
 pub const CONVERGENCE: Duration = Duration::from_secs(60);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
-/// How long one answer may take.
+/// The timeout of one request to a coordinator.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
 /// Text that must never appear in a member's log.
 const BAD_WORDS: &[&str] = &["panicked at", "invariant", "RUST_BACKTRACE"];

@@ -54,7 +54,7 @@ pub struct ReceivedChanges {
     changes: BTreeMap<(u64, String), Value>,
     /// Revision ranges (start exclusive, end inclusive) for which a full state was sent instead of each change.
     skipped: Vec<(u64, u64)>,
-    /// Parts of a full state that is not complete yet.
+    /// The records received so far of a full state that is sent in several messages.
     parts: BTreeMap<String, (u64, Value)>,
     wrong: Vec<String>,
 }

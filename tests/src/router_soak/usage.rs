@@ -15,7 +15,7 @@ use crate::cluster::local::LocalCluster;
 
 /// A healthy server answers within this time.
 const ANSWER_TIME_MAX: Duration = Duration::from_secs(10);
-/// The samples are split into this many parts. The first is warm-up; the second is compared with the last.
+/// The samples are split into this many periods. The first is warm-up; the second is compared with the last.
 const PARTS: usize = 4;
 /// With fewer samples, the whole run counts as warm-up and growth is not checked.
 const LOOKS_MIN: usize = 24;
@@ -24,7 +24,7 @@ const SERVERS: &str = "all servers";
 /// How much the routers' own memory may grow between the early and the late samples.
 const GROWTH_PERCENT: u64 = 10;
 const GROWTH_KIB: u64 = 8 << 10;
-/// How much any count other than memory may exceed its initial value after all clients have disconnected.
+/// How far open files, connections and other counts may stay above their initial values once clients are gone.
 const MORE_AT_REST: u64 = 8;
 /// Idle connections are closed within this time.
 const REST_TIME_MAX: Duration = Duration::from_secs(150);
@@ -181,7 +181,7 @@ impl<'a> Usage<'a> {
     }
 }
 
-/// The medians of the second and of the last part.
+/// The medians of the second and of the last quarter of the samples.
 fn early_and_late(values: &[u64]) -> (u64, u64) {
     let part = values.len() / PARTS;
     let median = |values: &[u64]| {

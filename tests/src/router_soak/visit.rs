@@ -47,7 +47,7 @@ pub struct Visitors {
     seed: u64,
     log: Log,
     next_tag: Arc<AtomicU64>,
-    /// Gives each inserted row a unique mark, so that a row written twice is clearly an error.
+    /// The next unique value for the `mark` column of an inserted row, so that duplicate writes are detected.
     next_mark: Arc<AtomicU64>,
     /// The named locks that sessions held when they disconnected.
     left: Arc<Mutex<VecDeque<u64>>>,
@@ -83,7 +83,7 @@ struct Own {
     in_transaction: bool,
 }
 
-/// The rows that a session has written, by their marks.
+/// The rows that a session has written, identified by their unique `mark` values.
 #[derive(Debug, Default)]
 struct Written {
     /// Acknowledged rows, which must exist.
@@ -207,7 +207,7 @@ impl Guest {
             left.push_back(self.tag);
             left.truncate(LEFT_MAX);
         }
-        // The remaining sessions drop their connection without disconnecting cleanly.
+        // 70 % of the sessions disconnect cleanly; the others just drop their connection.
         if self.random.chance(70) {
             let _ = timeout(ACT_TIME_MAX, self.conn.disconnect()).await;
         }
@@ -356,7 +356,7 @@ impl Guest {
         let is_right = if self.own.variable {
             found == Some(self.tag)
         } else {
-            // The variable may have survived an error.
+            // After an error the user variable may be lost or kept, but must not have another session's value.
             found.is_none_or(|found| found == self.tag)
         };
         if is_right {

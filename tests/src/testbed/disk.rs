@@ -65,7 +65,6 @@ impl Disk {
             .context("mount a filesystem in a file: are loop devices there?")
     }
 
-    /// The data directory on this disk.
     pub fn data_dir(&self) -> PathBuf {
         self.mounted.join("data")
     }
@@ -78,7 +77,7 @@ impl Disk {
             .open(self.mounted.join(FILLER))?;
         let free = statvfs(&self.mounted)?;
         let bytes = free.blocks_available() * free.fragment_size();
-        // Writes then use up the space that fallocate leaves, or that other processes free meanwhile.
+        // Ignore the result: the writes below use up any space that fallocate leaves or other processes free.
         drop(run_with(
             "fallocate",
             [

@@ -13,7 +13,7 @@ const PREFIX: &str = "vt-bed-";
 /// While a run is active, this file holds the id of its process.
 const RUNNING: &str = "running";
 
-/// A run's directory.
+/// The temporary directory that holds a test run's configurations, logs and disk images.
 pub struct Directory(TempDir);
 
 impl Directory {

@@ -19,7 +19,7 @@ pub const GRPC_PORT: u16 = 15100;
 /// The coordinators' metrics port.
 pub const HTTP_PORT: u16 = 15101;
 
-/// The address of a host.
+/// The IP address of a test host.
 pub fn address(host: usize) -> String {
     format!("10.99.0.{}", host + 11)
 }

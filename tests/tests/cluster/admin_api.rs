@@ -7,12 +7,12 @@ use tokio::{process::Command, time::timeout};
 use vt_tests::cluster::local::{LocalCluster, PATIENCE, Shape, bin_dir};
 use vt_tidy::root;
 
-/// The page's address of a coordinator. The test's cluster has other ports.
+/// The coordinator address used in the manual's examples. The test replaces it with that of its own cluster.
 const DEFAULT_ADDRESS: &str = "127.0.0.1:15100";
 /// Printed after each command, to separate their outputs.
 const SEPARATOR: &str = "--- end of command ---";
 
-/// A command of the page, and the lines that it must print.
+/// A command from the manual's page on the admin API, and the lines that it must print.
 struct Example<'a> {
     command: &'a str,
     output: Vec<&'a str>,

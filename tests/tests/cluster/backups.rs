@@ -80,7 +80,7 @@ pub async fn kill_primary(cluster: &LocalCluster) -> anyhow::Result<()> {
 }
 
 pub async fn restore_a_dropped_table(cluster: &LocalCluster) -> anyhow::Result<()> {
-    // This failover also tests a binlog stream, so that `make test` needs no extra cluster for that.
+    // Also follow a binlog stream through the failover below, so that this check needs no cluster of its own.
     let mut reader = streams::follow(cluster).await?;
     let writers = writers(cluster).await?;
     back_up(cluster).await?;
@@ -236,7 +236,7 @@ async fn a_restore_stops_exactly_at_a_gtid_after_the_store_has_hung() -> anyhow:
     .await
 }
 
-/// Returns the GTID of the DELETE. The growth of `gtid_executed` would not do: the agent's heartbeat writes too.
+/// Deletes all rows and returns the DELETE's GTID. `gtid_executed` cannot tell it: the agent writes heartbeats too.
 async fn delete_all_rows(cluster: &LocalCluster) -> anyhow::Result<String> {
     let (alias, _) = primary(&cluster.overview().await?);
     let mut session = mysql_async::Conn::new(cluster.admin(&alias, KEYSPACE)?).await?;

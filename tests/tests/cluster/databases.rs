@@ -1,4 +1,4 @@
-//! Tests the statements that tools and dumps send besides those for tables: CREATE and DROP DATABASE, and events.
+//! Tests CREATE DATABASE, DROP DATABASE and MySQL's scheduled events, which tools and dumps send to a router.
 
 use std::fs;
 

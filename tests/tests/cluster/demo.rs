@@ -18,7 +18,7 @@ pub async fn refuses_another_cluster(cluster: &LocalCluster) -> anyhow::Result<(
     Ok(())
 }
 
-/// Expects a cluster that is stopped and has no directory yet.
+/// Checks that `vtctl local demo` loses no write. The cluster must be stopped, and have no directory yet.
 pub async fn loses_no_write(cluster: &LocalCluster) -> anyhow::Result<()> {
     let port = vt_kit::ports::cluster_base()?.to_string();
     let refusal = error(

@@ -92,7 +92,7 @@ pub async fn kill_host(cluster: &LocalCluster) -> anyhow::Result<()> {
 
 pub async fn kill_leader(cluster: &LocalCluster) -> anyhow::Result<()> {
     let writers = writers(cluster).await?;
-    // Test twice: before the leader can know that mysqld has exited, and as soon as it shows that it knows.
+    // Kill the leader twice: before it can know that the primary's mysqld died, and once the failover has begun.
     for has_begun in [false, true] {
         let before = cluster.overview().await?;
         let (alias, epoch) = primary(&before);

@@ -1,5 +1,5 @@
-//! Injects many faults into one real cluster. Each must produce its findings and fire its alerts, and no other alert
-//! may page. Run it with `make long SUITE=findings`; `FAULTS="lag disk_full"` chooses some.
+//! Injects many faults into one real cluster. Each must produce its expected `vtctl doctor` findings and alerts, and no
+//! other paging alert. Run it with `make long SUITE=findings`; `FAULTS="lag disk_full"` selects faults.
 
 use std::{env, fs, pin::Pin, time::Instant};
 
@@ -24,7 +24,7 @@ type Done = anyhow::Result<()>;
 
 struct Fault {
     name: &'static str,
-    /// Injects the fault, calls [`Stage::is_told`], and undoes whatever `vtctl local up` does not repair.
+    /// Injects the fault, waits for its findings and alerts, and undoes what `vtctl local up` cannot repair.
     play: for<'a> fn(&'a mut Stage) -> Pin<Box<dyn Future<Output = Done> + 'a>>,
     /// The findings that `vtctl doctor` must report; it may report more.
     findings: &'static str,
@@ -43,7 +43,7 @@ macro_rules! faults {
     };
 }
 
-/// Faults with permanent effects come last.
+/// The faults to inject, with their expected findings and alerts. Those with permanent effects come last.
 const FAULTS: &[Fault] = faults! {
     servers::planned_work: "not-backed-up held drained", "";
     servers::nobody_to_hand_over_to: "blocked", "FailoverBlocked";
@@ -80,7 +80,7 @@ const FAULTS: &[Fault] = faults! {
     backups::segments_removed: "restore-gap", "ArchiveBroken";
 };
 
-/// Findings that need hours, shards, workflows, or another MySQL or agent release, and the tests that cover them.
+/// Findings that this suite cannot cause (they need hours, shards, workflows or other releases), and their tests.
 const ELSEWHERE: &[(FindingId, &str)] = &[
     (FindingId::Dns, "tests/movement/scenarios/operations.py"),
     (

@@ -1,5 +1,5 @@
-//! A replica set replicates from an external server that is taking writes, loses a mysqld meanwhile, and opens with the
-//! same rows.
+//! Tests migration from an external MySQL server that is taking writes: a replica set replicates from it, loses a
+//! mysqld meanwhile, and has the same rows when it starts to accept writes.
 
 use std::{fs, time::Duration};
 
@@ -18,7 +18,7 @@ use super::primary;
 const PASSWORD: &str = "it's a \\ Secret-1";
 const WITH_GTIDS: [&str; 2] = ["--gtid-mode=ON", "--enforce-gtid-consistency=ON"];
 const SHOP: &str = "oldshop";
-/// `tick` has no key, so a row that is applied twice would show up as a duplicate.
+/// Summarises the migrated data. The table `tick` has no key, so a row applied twice would show as a duplicate.
 const CONTENTS: &str = "SELECT CONCAT_WS(' ', (SELECT COUNT(*) FROM oldshop.tick), (SELECT SUM(n) FROM oldshop.tick), \
     (SELECT GROUP_CONCAT(name ORDER BY id) FROM oldshop.customer), (SELECT COUNT(*) FROM oldshop.later), (SELECT COUNT(*) FROM oldshop.beat))";
 

@@ -1,5 +1,5 @@
-//! The scenarios that `make test` runs. They run in the order of their names, so each shape of cluster is started once.
-//! A new scenario joins one of these clusters if it takes seconds, and a long suite otherwise.
+//! The cluster scenarios that `make test` runs, in name order so that each cluster layout is started only once. Add a
+//! new scenario here if it takes seconds, and to a long suite otherwise.
 
 use std::time::Duration;
 
@@ -14,7 +14,7 @@ use super::{
     sharding, succeeds, users,
 };
 
-/// Long, because the first run downloads Python packages.
+/// The timeout of `tests/movement/run`. It is long, because the first run downloads Python packages.
 const MOVEMENT_TIMEOUT: Duration = Duration::from_secs(280);
 
 /// Defines one test for each scenario.
@@ -29,7 +29,7 @@ macro_rules! scenarios {
     };
 }
 
-/// The demo starts its cluster itself.
+/// Does not use the shared cluster, because `vtctl local demo` starts its own.
 #[tokio::test(flavor = "multi_thread")]
 async fn demo_loses_no_write() -> anyhow::Result<()> {
     let cluster = LocalCluster::stopped().await?;

@@ -301,7 +301,7 @@ async fn paused(cluster: &LocalCluster) -> anyhow::Result<()> {
     let count = async || ask(cluster, KEYSPACE, "SELECT COUNT(*) FROM paused").await;
     let release = async {
         eventually("the table is made", async || count().await.is_ok()).await?;
-        // Give a loader that fails to pause time to load rows. A correct one passes however slow the machine is.
+        // Wait, so that an import that wrongly ignores the lag has time to load rows. A correct one passes anyway.
         tokio::time::sleep(Duration::from_secs(2)).await;
         ensure!(
             count().await? == "0",
@@ -336,7 +336,7 @@ async fn interrupted(cluster: &LocalCluster) -> anyhow::Result<()> {
         }
     };
     let import = ["keyspace", "import", KEYSPACE, &file];
-    // Dropping the command kills it.
+    // Interrupt the import once it has loaded a row: dropping the future kills vtctl.
     tokio::select! {
         ended = cluster.vtctl(&import) => anyhow::bail!("it ended before its first row: {ended:?}"),
         () = loaded(1) => {}

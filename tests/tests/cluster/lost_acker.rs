@@ -52,7 +52,7 @@ async fn lose_an_acker(cluster: &LocalCluster) -> anyhow::Result<()> {
     let after = failed_over(cluster, epoch).await?;
     let (second, _) = primary(&after);
     ensure!(second != first && second != lost, "{after:#?}");
-    // The former primary's mysqld is back and acknowledges.
+    // Writes resume only once the former primary's mysqld is back and acknowledges them.
     more_writes(&writers).await?;
 
     fs::rename(&aside, &dictionary)?;
@@ -71,7 +71,7 @@ async fn a_lost_host_is_removed_from_the_ackers_so_that_a_later_failover_succeed
     on_a_cluster(async |cluster| lose_a_host(cluster, false).await).await
 }
 
-/// Only the primary can prove that this mysqld no longer acknowledges writes.
+/// With the replica's agent unresponsive, only the primary can ensure that its mysqld sends no more acks.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "make long SUITE=clusters"]
 async fn a_running_mysqld_whose_agent_is_unresponsive_is_locked_out() -> anyhow::Result<()> {

@@ -45,7 +45,7 @@ pub async fn lose_and_return(cluster: &LocalCluster) -> anyhow::Result<String> {
     connection.query_drop(rows).await?;
     lose(cluster, &before, &first).await?;
 
-    // The old primary's agent stays paused until the failover: it would restart mysqld, and nothing would be lost.
+    // Keep the old primary's agent paused until the failover, or it would restart mysqld and lose nothing.
     let others = before
         .agents()
         .filter(|it| it.tablet.as_ref() != Some(&first));

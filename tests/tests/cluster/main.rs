@@ -1,4 +1,4 @@
-//! Scenarios on real clusters. `gate` lists those that `make test` runs; each other test names its long suite.
+//! Scenarios on real clusters. The `gate` module lists those that `make test` runs; the others run in `make long`.
 
 use std::{process::Stdio, time::Duration};
 
@@ -46,7 +46,7 @@ const WRITERS_PER_ROUTER: usize = 2;
 const WRITES_BETWEEN: usize = 50;
 /// The pause before a request that came too early is retried.
 const ASK_AGAIN: Duration = Duration::from_millis(200);
-/// Long, because the first run downloads the third-party clients with their package managers.
+/// The timeout of the third-party client tests. It is long, because the first run downloads the clients.
 const CLIENTS_TIMEOUT: Duration = Duration::from_secs(240);
 
 /// Runs a scenario on a new cluster with a keyspace. Only long suites may do this: see [`gate`].
@@ -66,7 +66,7 @@ async fn create_keyspace(cluster: &LocalCluster) -> anyhow::Result<()> {
     cluster.settle().await
 }
 
-/// Writers on the routers of all agents.
+/// Starts clients that keep writing through the routers of all agents.
 async fn writers(cluster: &LocalCluster) -> anyhow::Result<Writers> {
     writers_on(&cluster.routers().await?).await
 }

@@ -52,7 +52,7 @@ async fn miss_data(cluster: &LocalCluster) -> anyhow::Result<()> {
     finish(cluster, writers).await
 }
 
-/// A clone waits for its donor's commits, which wait for acknowledgements that no replica can give until it is cloned.
+/// Guards against a deadlock: CLONE waits for the donor's commits, which wait for acks from the replicas being cloned.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "make long SUITE=clusters"]
 async fn replicas_that_lost_their_data_are_cloned_although_commits_wait_for_acks()
@@ -66,7 +66,7 @@ async fn lose_all_replicas(cluster: &LocalCluster) -> anyhow::Result<()> {
     let (alias, _) = primary(&before);
     let mut admin = Conn::new(cluster.admin(&alias, "mysql")?).await?;
     admin.query_drop("FLUSH BINARY LOGS").await?;
-    // Wait until replicas read the new binary log, and over a second, since PURGE compares whole seconds.
+    // Wait until replicas read the new binary log, then one more second, since PURGE compares whole seconds.
     more_writes(&writers).await?;
     tokio::time::sleep(Duration::from_millis(1_100)).await;
     admin.query_drop("PURGE BINARY LOGS BEFORE NOW()").await?;

@@ -88,7 +88,7 @@ pub async fn sees_and_acts(cluster: &LocalCluster) -> anyhow::Result<()> {
         timeout(PATIENCE, waiting).await??.is_err(),
         "the session has ended"
     );
-    // Retry, because the leader caches its answer for a second and the browser has just requested it.
+    // Retry, because the leader caches `vtctl top` results for a second and the browser has just requested them.
     eventually_ok("top has the statement that has ended", async || {
         let top = cluster.vtctl(&["top"]).await?;
         ensure!(

@@ -102,7 +102,7 @@ async fn snapshots_find_rows_by_old_values(routers: &[Login]) -> anyhow::Result<
     Ok(reader.query_drop("COMMIT").await?)
 }
 
-/// A locking read returns the newest rows and any other read the snapshot, so results show which tables a clause locks.
+/// Checks which tables FOR UPDATE applies to: a locked table returns its newest rows, any other its snapshot.
 async fn locks_reach_the_same_tables(routers: &[Login]) -> anyhow::Result<()> {
     const FORMS: [&str; 12] = [
         "{a} UNION {b} FOR UPDATE",
@@ -159,7 +159,7 @@ async fn locks_reach_the_same_tables(routers: &[Login]) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Appends new rows, where gap locks would deadlock. Each pair of sessions uses the same id with different names.
+/// Checks that concurrent upserts of new values cause no gap lock deadlock. Pairs of sessions use the same id.
 async fn upserts_of_new_values_do_not_deadlock(routers: &[Login]) -> anyhow::Result<()> {
     let (barrier, mut tasks) = (Arc::new(Barrier::new(SESSIONS)), JoinSet::new());
     for (number, router) in routers.iter().cycle().take(SESSIONS).enumerate() {

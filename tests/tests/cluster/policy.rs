@@ -1,4 +1,4 @@
-//! The policy is changed under write load, and a failover follows the new policy.
+//! Tests changing the durability policy under write load, and that a failover then follows the new policy.
 
 use anyhow::{Context, bail, ensure};
 use mysql_async::{Conn, prelude::Queryable};

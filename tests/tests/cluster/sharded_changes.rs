@@ -32,7 +32,7 @@ const VSCHEMA: &str = r#"{"sharded": true,
 const COLUMNS: &str = "(id BIGINT AUTO_INCREMENT PRIMARY KEY, tenant INT, name VARCHAR(20))";
 
 pub async fn stays_right(cluster: &LocalCluster) -> anyhow::Result<()> {
-    // The last shard holds the sequence counters, so they are on the set whose primary is killed.
+    // Put the last shard, which holds the sequence counters, on the replica set whose primary will be killed.
     create(cluster, OLD, &[SECOND_SET, REPLICA_SET], VSCHEMA).await?;
     let routers = cluster.routers().await?;
     old_tables_are_findings(cluster, routers.first().context("a router")?).await?;
@@ -61,7 +61,7 @@ pub async fn generated_changes(cluster: &LocalCluster) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Statements sent to an explicit shard skip the checks, so they can create tables as earlier versions did.
+/// Checks that invalid tables of earlier releases are reported. DDL sent to one shard bypasses validation to make them.
 async fn old_tables_are_findings(cluster: &LocalCluster, router: &Login) -> anyhow::Result<()> {
     let mut session = router.connect(Some(OLD)).await?;
     session

@@ -145,7 +145,7 @@ async fn clients_get_each_write_once_through_failovers_and_a_purge() -> anyhow::
             "CREATE TABLE large (id INT PRIMARY KEY, filler LONGBLOB)",
         )
         .await?;
-        // The stuck client stops reading at the first row. The second row is larger than its socket buffers.
+        // The stalled client stops reading at the first row, and the second is too large for its socket buffers.
         for (id, bytes) in [(3, 200_000), (1, 17_000_000)] {
             let insert = format!("INSERT INTO large VALUES ({id}, REPEAT('a', {bytes}))");
             sql(cluster, KEYSPACE, &insert).await?;
@@ -200,7 +200,7 @@ async fn clients_get_each_write_once_through_failovers_and_a_purge() -> anyhow::
 async fn debezium_takes_its_snapshot_and_follows_through_a_failover() -> anyhow::Result<()> {
     on_a_cluster(async |cluster| {
         let login = user(cluster, "cdc", &format!("read,stream:{KEYSPACE}")).await?;
-        // Without a lock, a snapshot under writes repeats some rows in the stream.
+        // Stop writing first: Debezium takes no lock, so rows written during its snapshot could arrive twice.
         let before = writers(cluster).await?.finish().await;
         let mut debezium = StreamClient::debezium(cluster, &login, KEYSPACE)?;
         debezium.gets(&before).await?;
@@ -298,7 +298,7 @@ async fn write_with_xa(cluster: &LocalCluster, ledger: &mut Ledger) -> anyhow::R
     Ok(())
 }
 
-/// With both replicas stopped, a write is in the primary's binary log and waits there.
+/// Checks that a write is not streamed while it is in the primary's binary log but no replica has acknowledged it.
 async fn nothing_comes_before_it_is_acknowledged(
     cluster: &LocalCluster,
     reader: &mut StreamClient,

@@ -115,7 +115,7 @@ async fn at_the_servers(cluster: &LocalCluster, sessions: &mut [Conn]) -> anyhow
     Ok(())
 }
 
-/// Blocks account changes on one replica while the returned session is open. Users must not get the routers' account.
+/// Grants rights while one replica cannot update its MySQL accounts. Routers must not fall back to their own account.
 async fn grant_past_a_replica(cluster: &LocalCluster) -> anyhow::Result<Conn> {
     let overview = cluster.overview().await?;
     let (primary, _) = primary(&overview);
@@ -135,7 +135,7 @@ async fn grant_past_a_replica(cluster: &LocalCluster) -> anyhow::Result<Conn> {
         let grant = ["user", "grant", USER, rights, KEYSPACE];
         cluster.vtctl(&grant).await?;
     }
-    // By the agent's third failed attempt, routers have received its report of the first.
+    // Wait for the agent's third failure to update accounts; by then the routers know of the first.
     eventually_ok("the replica is hindered", async || {
         ensure!(failures()? >= before + 3, "{replica} is not hindered");
         Ok(())
@@ -156,7 +156,7 @@ async fn drop_it(cluster: &LocalCluster, sessions: Vec<Conn>) -> anyhow::Result<
         .await?;
     }
     for router in cluster.routers().await? {
-        // Retry: one session was killed earlier, so its end does not prove that its router knows of the dropped user.
+        // Retry, because a router may not have learned of the dropped user yet, even if its session has ended.
         eventually_ok("the login is refused", async || {
             match connect(&router).await {
                 Err(error) if code(&error) == Some(ACCESS_DENIED) => Ok(()),
@@ -265,7 +265,7 @@ async fn from_another_router(cluster: &LocalCluster, sessions: &mut [Conn]) -> a
             let text = |row: &mysql_async::Row| row.get::<Option<String>, _>("Info").flatten();
             let sleeps = |row| text(row).is_some_and(|text| text.contains("SLEEP"));
             ensure!(rows.iter().any(sleeps), "nobody sleeps: {rows:?}");
-            // Wait for the server: routers list the statement earlier, and a kill before the sleep gives error 1317.
+            // Wait until MySQL runs the SLEEP: routers list it sooner, and a KILL before that gives error 1317.
             let asleep: Option<u64> = server.query_first(ASLEEP).await?;
             ensure!(asleep.is_some(), "the server has not begun to sleep");
             Ok(())

@@ -22,7 +22,7 @@ mod alter;
 mod load;
 mod shard;
 
-/// A cluster with rows in the keyspace and its reference copy (the witness), and the application's login per router.
+/// A test cluster with a filled keyspace, an untouched copy of it to compare with, and a login for each router.
 struct Shop<'a> {
     cluster: &'a LocalCluster,
     routers: Vec<Login>,
@@ -209,7 +209,7 @@ async fn a_running_keyspace_is_sharded_and_can_be_switched_back() -> anyhow::Res
     .await
 }
 
-/// Workflows copy the keyspace twice, and a restore replays that history.
+/// Workflows shard and then reshard the keyspace; restores must work for times before and after that.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "make long SUITE=workflows"]
 async fn resharding_and_its_history_are_restored() -> anyhow::Result<()> {

@@ -126,8 +126,8 @@ fn is_name(text: &str) -> bool {
     !text.is_empty() && text.chars().all(|it| it.is_ascii_lowercase() || it == '_')
 }
 
-/// The name and help text of each metric, read from the source, because a registry lists a family only once it has a
-/// series. A name is followed by its help text, or by a variable `help` that was set before.
+/// The name and help text of each metric, parsed from the source because a registry omits metrics that have no series
+/// yet. In the source, each name is followed by its help string or by a variable `help` that was set earlier.
 fn metrics() -> anyhow::Result<Vec<(String, String)>> {
     let mut all = Vec::new();
     for (prefix, files) in METRICS {
@@ -272,7 +272,7 @@ fn the_releases_page_lists_the_current_version() -> anyhow::Result<()> {
     Ok(())
 }
 
-/// The console truncates longer explanations.
+/// The web console truncates explanations of findings that are longer than this test allows.
 #[test]
 fn every_finding_is_explained_in_a_few_lines() {
     for id in FindingId::ALL {

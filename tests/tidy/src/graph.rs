@@ -8,7 +8,7 @@ use super::{
     tokens::production_tokens,
 };
 
-/// The node for what a crate defines in its root file.
+/// The name of the import graph's node for the items that a crate defines in its root file.
 pub const ROOT: &str = "lib";
 
 /// A source file that is compiled outside tests.
@@ -23,7 +23,7 @@ pub struct File {
 pub struct Edge {
     pub from: String,
     pub to: String,
-    /// As `file:line`.
+    /// Where the import is, as `file:line`.
     pub location: String,
 }
 
@@ -70,8 +70,8 @@ fn segment_after<'a>(path: &'a [String], folder: &[String]) -> Option<&'a str> {
     path.strip_prefix(folder)?.first().map(String::as_str)
 }
 
-/// All imports between different modules of `folder`. A name that the folder's own file takes from
-/// one of these modules counts as that module's, so a re-export hides no import.
+/// All imports between different modules of `folder`. Importing a name that the parent module re-exports counts as
+/// importing the module that defines it, so a re-export hides no import.
 pub fn edges(files: &[File], folder: &[String]) -> Vec<Edge> {
     let children = children(files, folder);
     let mut owners: BTreeMap<&str, &str> = children.keys().map(|name| (*name, *name)).collect();

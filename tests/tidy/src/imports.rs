@@ -9,7 +9,7 @@ use super::{
     methods,
 };
 
-/// The modules of one folder that may import each other, as the parts of a recursive parser do.
+/// The most modules of one folder that may form an import cycle, as the parts of a recursive parser do.
 const CYCLE_MODULES_MAX: usize = 3;
 
 pub fn violations(root: &Path) -> Vec<String> {
@@ -17,7 +17,7 @@ pub fn violations(root: &Path) -> Vec<String> {
     let manifest = read("Cargo.toml").unwrap_or_default();
     let mut folders: Vec<String> = workspace_members(&manifest)
         .map(|member| format!("{member}/src"))
-        // A package may consist of tests alone.
+        // Skip packages without a `src` folder, which consist only of tests.
         .filter(|folder| root.join(folder).is_dir())
         .collect();
     let mut found = Vec::new();
@@ -52,7 +52,7 @@ fn workspace_members(manifest: &str) -> impl Iterator<Item = &str> {
     list.split('"').skip(1).step_by(2)
 }
 
-/// Checks every folder below a crate's `src`.
+/// Reports import cycles of too many modules in every folder below a crate's `src`.
 fn large_cycles(files: &[File]) -> Vec<String> {
     let mut found = Vec::new();
     for parent in files.iter().filter(|file| !file.module.is_empty()) {

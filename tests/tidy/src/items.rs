@@ -14,7 +14,7 @@ pub fn items(tokens: &[Token<'_>]) -> Items {
     let words: Vec<&str> = tokens.iter().map(|token| token.text).collect();
     let mut found = Items::default();
     for (at, &word) in words.iter().enumerate() {
-        // Elsewhere `impl` begins the type of an argument or a result.
+        // `impl` begins a block only at the start of an item; elsewhere it is an argument or return type.
         let begins_item = at == 0 || matches!(words[at - 1], "}" | ";" | "]" | "{");
         match (word, words.get(at + 1)) {
             ("struct" | "enum", Some(&name)) => found.types.push(name.to_owned()),
@@ -25,7 +25,7 @@ pub fn items(tokens: &[Token<'_>]) -> Items {
     found
 }
 
-/// Reads the block that follows an `impl`.
+/// Parses an `impl` block, and returns the name of its type and its number of functions.
 fn block(words: &[&str]) -> Option<(String, usize)> {
     let body = words.iter().position(|&word| word == "{")?;
     let (mut name, mut angles) = (None, 0);

@@ -5,15 +5,15 @@
 pub struct Layers {
     /// A crate's `src`, or a folder below it.
     pub source: &'static str,
-    /// From the top down. A module imports only from later groups, not from its own.
+    /// The layers, from the top down. A module may import only from later groups, not from its own.
     pub groups: &'static [&'static [&'static str]],
 }
 
 /// Folders whose modules must have no import cycle, in addition to every crate's `src`.
 pub const ACYCLIC_FOLDERS: &[&str] = &["agent/planner/src/sharding"];
 
-/// Crates whose root file both defines the state that all modules share and starts them. Imports of the root are no
-/// cycle there.
+/// Crates whose root file both defines the state that all modules share and starts those modules. In these crates,
+/// importing the root does not count as a cycle.
 pub const SHARED_ROOTS: &[&str] = &["agent/router/src"];
 
 /// Imports that close a cycle and are tolerated, as folder, importing module and imported module.

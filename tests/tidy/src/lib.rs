@@ -43,7 +43,7 @@ const TOP_LEVEL: &[&str] = &[
     "tests",
 ];
 
-/// The pure crates, each with the dependencies that it may have.
+/// The crates that must do no I/O, each with the dependencies that it may have.
 const PURE: &[(&str, &[&str])] = &[
     (
         "proto",

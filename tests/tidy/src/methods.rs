@@ -1,4 +1,4 @@
-//! The limits on a type's methods. A type beyond them has several jobs, and every feature adds to it.
+//! Limits how many methods a type may have, and in how many files. A type beyond these limits has too many jobs.
 
 use std::collections::BTreeMap;
 
@@ -7,7 +7,7 @@ use super::graph::File;
 const METHODS_MAX: usize = 100;
 const FILES_MAX: usize = 12;
 
-/// The file that defines `name`. Of several, the nearest to `user` is taken.
+/// The file that defines the type `name`. If several do, the one nearest to `user` in the module tree.
 fn definition<'a>(files: &'a [File], name: &str, user: &File) -> Option<&'a File> {
     let defining = files
         .iter()

@@ -4,8 +4,8 @@
 use super::tokens::{Token, is_word, production_tokens};
 
 pub struct Import {
-    /// The path from the crate's root. A path into another crate appears as if it were inside the
-    /// importing module, where no rule looks at it.
+    /// The imported path, from the crate's root. A path into another crate is treated as relative to the importing
+    /// module, so the import rules ignore it.
     pub path: Vec<String>,
     pub line: usize,
     /// The name that a `use` declaration introduces; none for an inline path.

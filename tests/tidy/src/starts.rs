@@ -1,4 +1,4 @@
-//! Limits on the clusters and standalone servers that `make test` starts. Each takes seconds, and the gate grew from
+//! Limits on the clusters and standalone servers that `make test` starts. Each takes seconds, and `make test` grew from
 //! minutes to an hour by adding them one at a time. Do not raise these numbers: put a new scenario on a shared cluster,
 //! or into a long suite.
 

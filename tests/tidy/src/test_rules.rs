@@ -1,11 +1,11 @@
-//! Rules for tests: they get servers, clusters and ports from the shared fixtures, and a test that is not in the gate
+//! Rules for tests: they get servers, clusters and ports from the shared fixtures, and a test that `make test` ignores
 //! names the long suite that runs it.
 
 use std::path::Path;
 
 pub const SUITES: &str = "tests/long/suites.toml";
 
-/// Text that only some files may contain, those files, and what the others use instead.
+/// Restricted code snippets: each with the files that may contain it, and the fixture that others must use.
 const FIXTURES: &[(&str, &[&str], &str)] = &[
     (
         "\"--initialize",
@@ -18,7 +18,7 @@ const FIXTURES: &[(&str, &[&str], &str)] = &[
     ("\"127.0.0.1:0\")?.local_addr()", &[], "vt_kit::ports"),
     (
         "async fn until(",
-        // These files wait for a timer or for a message, and do not poll.
+        // These files may define their own `until`, because it waits for a timer or message and does not poll.
         &[
             "agent/router/src/",
             "agent/backup/tests/mysqld/testbed.rs",

@@ -65,7 +65,7 @@ impl Dump {
         let Some(entry) = self.open.take_if(|open| open.ends) else {
             return;
         };
-        // The archive is not up to date until it has the backlog, so heartbeat writes in the backlog are not delayed.
+        // The archive is out of date until it has the backlog, so its heartbeat writes are sealed like any write.
         if is_probe(&entry.transaction) && !self.backlog.contains(&entry.transaction.gtid) {
             self.timer.note_probe(Instant::now());
         } else {

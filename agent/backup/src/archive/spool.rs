@@ -16,7 +16,7 @@ use vt_store::{Object, Store, StoreError, blocking};
 use super::{RETRY_PAUSE, Status, complain};
 use crate::error::{BackupError, Result, at};
 
-/// The least disk space that a file uses. Counting it also limits the number of spool files.
+/// The least disk space that a spool file uses. Rounding sizes up to it also limits the number of files.
 const BLOCK_BYTES: u64 = 4096;
 const EXTENSION: &str = "segment";
 
@@ -115,8 +115,7 @@ impl<'a> Spool<'a> {
         }
     }
 
-    /// Uploads a file, retrying until the store answers. Fails if it is damaged, is for another store, or its name is
-    /// taken.
+    /// Uploads a spool file, with retries. Fails if it is damaged, is for another store, or its name is taken.
     async fn send(&self, path: &Path) -> Result<GtidSet> {
         let (store, file) = (self.store.clone(), path.to_owned());
         let (position, object) = blocking(move || {

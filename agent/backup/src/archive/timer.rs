@@ -14,7 +14,7 @@ const WRITE_WAIT: Duration = Duration::from_secs(1);
 /// Heartbeat writes are sealed after a delay as long as the replica set has been idle, within these limits.
 const PROBE_WAIT_MIN: Duration = Duration::from_secs(5);
 pub const PROBE_WAIT_MAX: Duration = Duration::from_secs(60);
-/// Seal when heartbeat writes stop for this long: the primary is closed or lost, and the next may not have logged them.
+/// Seal once heartbeat writes stop for this long: the primary is closed or lost, and its successor may lack them.
 const QUIET: Duration = Duration::from_secs(2);
 
 pub fn is_probe(transaction: &Transaction) -> bool {
@@ -73,7 +73,7 @@ impl Timer {
 mod tests {
     use super::*;
 
-    /// The times in milliseconds at which segments are sealed, with a probe every 500 ms until `probes_end`.
+    /// Simulates the timer with a heartbeat write every 500 ms until `probes_end`. Returns the sealing times in ms.
     fn seals(writes: &[u64], probes_end: u64, end: u64) -> Vec<u64> {
         let start = Instant::now();
         let (mut timer, mut is_waiting, mut seals) = (Timer::new(start), false, Vec::new());

@@ -50,8 +50,8 @@ impl TableCopy<'_> {
                         is_exact,
                     });
                 }
-                // If stored values differ too (a TIMESTAMP in the repeated DST hour), UTC may be wrong as well; no
-                // checksum covers indexes.
+                // If stored values differ too (a TIMESTAMP in the repeated DST hour), the fallback to UTC may also be
+                // wrong, and no checksum would show that for an index.
                 let (expected, found) = self.digests(&given).await?;
                 is_exact = expected == found;
             }
@@ -114,7 +114,7 @@ impl TableCopy<'_> {
     }
 }
 
-/// SHOW CREATE TABLE has a line for each column, index and check, and puts a functional key part in parentheses.
+/// Whether a generated column, check or functional index in SHOW CREATE TABLE's text depends on the time zone.
 fn depends_on_zone(definition: &str, columns: &[Column]) -> bool {
     let timestamps = columns.iter().filter(|it| it.kind == "timestamp");
     let mut words = Vec::from_iter(timestamps.map(|it| quoted_name(&it.name.to_lowercase())));

@@ -1,8 +1,8 @@
 //! Gives the scratch server the accounts that archived DDL needs.
 //!
-//! Accounts and their privileges are not in the binary log, so the server has those of the backup. But to create a view
-//! over another view or over a function, even a replica needs that one's definer, with its privileges.
-//! Without them it stops there, and an ALTER TABLE silently marks the views over that table as invalid.
+//! Accounts and privileges are not in the binary log, so the server has only those of the backup. But to create a view
+//! over another view or a function, even a replica needs the definer of that object, with its privileges. Otherwise
+//! replication stops, and an ALTER TABLE silently marks the views over its table as invalid.
 
 use std::collections::BTreeSet;
 
@@ -96,8 +96,8 @@ impl Definers {
         Ok(self.lent.len() > before)
     }
 
-    /// Revokes the temporary privileges. Every definer keeps an account, because MySQL would not let an agent create
-    /// one that is already named as a definer. The agent takes it over instead.
+    /// Revokes the temporary privileges. Every definer keeps its account, for the agent to reuse: MySQL would not let
+    /// the agent create an account that is already named as a definer.
     pub async fn finish(self, server: &mut Connection) -> Result<()> {
         create_missing(server).await?;
         let accounts = server

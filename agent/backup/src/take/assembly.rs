@@ -1,5 +1,5 @@
-//! Assembles the received pieces of a backup into a map of packed pages, on its own thread. Only the redo log is
-//! written to the local disk.
+//! Packs the received pieces of a backup, and builds the map that says where each page is stored. It runs on its own
+//! thread, and writes only the redo log to the local disk.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -23,11 +23,11 @@ use crate::{
     server::release,
 };
 
-/// The space id of a file that is no tablespace.
+/// The space id of a file that is not an InnoDB tablespace.
 pub const NO_SPACE: u32 = u32::MAX;
-/// A multiple of every page size.
+/// How many bytes are read at a time: a multiple of every InnoDB page size.
 pub const READ_LENGTH: u64 = 4 << 20;
-/// Makes mysqld create the folders of empty schemas and its log tables at the first start.
+/// This file makes mysqld create the folders of empty schemas and its log tables at the first start.
 const FIX_UP_FILE: &str = "#clone/#status_fix";
 
 pub enum Piece {
@@ -190,7 +190,7 @@ impl Assembly {
         Ok(())
     }
 
-    /// The system tablespace may have several files, of which the last one grows.
+    /// Extends a tablespace's files. The system tablespace may have several, of which the last one grows.
     fn grow(&mut self, extent: Extent) {
         let mut files = self
             .files

@@ -74,7 +74,7 @@ impl Donor {
     }
 }
 
-/// Receives a whole clone. Returns lower and upper bounds of its GTID set, as its exact point lies between two stages.
+/// Receives a whole clone. Returns lower and upper bounds of its GTID set, which cannot be known exactly.
 pub async fn receive(server: &Server, outlet: &mut Outlet) -> Result<(GtidSet, GtidSet)> {
     let mut donor = Donor::enter(server).await?;
     let abort = Abort::of(server, &donor.0);

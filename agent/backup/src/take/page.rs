@@ -64,8 +64,8 @@ impl Form {
             || (ends_agree && (stored == NO_CHECKSUM || stored == self.checksum(page)))
     }
 
-    /// The first page and the size of a tablespace that was made during the copy. The donor does not send it; recovery finds the file
-    /// by this page, and fills it from the redo log.
+    /// Builds the first page, and returns the size, of a tablespace created during the clone. The donor does not send
+    /// the file; crash recovery finds it by this page, and fills it from the redo log.
     pub fn new_space(self, id: u32, [major, minor, patch]: [u32; 3]) -> (Vec<u8>, u64) {
         let mut page = vec![0; self.size()];
         let put = |page: &mut [u8], at: usize, value: u32| {

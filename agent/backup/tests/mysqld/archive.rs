@@ -115,7 +115,7 @@ async fn probes_that_wait_are_not_lost(bed: &Testbed) {
         .sql("INSERT INTO vitrail.write_probes VALUES (1)")
         .await;
     let (end, now) = (bed.live.executed().await, vt_store::now_ms());
-    // Wait for two heartbeats: at least the second one was sent after the probe write.
+    // Wait for two replication heartbeats, so that at least the second was sent after the write above.
     archiver.until(|status| status.fresh_ms > now + 400).await;
     archiver.stop().await;
     let stored = Box::pin(async {

@@ -4,9 +4,9 @@
 //! not open, unfence, repoint, replace or stop anything, and reports no claims. The remaining steps are always safe: a
 //! running mysqld keeps running, and a replica restarts and replicates from the source in its own channel.
 //!
-//! If an epoch was revoked without this replica, its acknowledgements are too few to matter for that epoch. If it has
-//! promised a newer epoch, the saved state is not used. If its source has become primary again without its knowledge,
-//! the replica set's record counts it as an acker.
+//! If a failover went ahead without this replica, its acknowledgements are too few to let the old primary commit. If it
+//! has promised a newer epoch, the saved state is not used. If its source has since become primary again, the replica
+//! set's record counts this replica as an acker.
 
 use vt_proto::desired::{Candidacy, Desired, Goal};
 

@@ -7,7 +7,7 @@ use crate::{
     claims,
 };
 
-/// How long clients may take to release a lock of `GET_LOCK`, or to finish DDL. It is half of the time that a switchover may hold writes.
+/// How long clients get to release a `GET_LOCK` lock or finish DDL: half the time that a switchover may hold writes.
 const HOLDERS_GRACE_MS: u64 = 1_000;
 /// A switchover does not wait for DDL that has already run this long, because writes would be held in vain.
 const LONG_DDL_S: u64 = 2;
@@ -40,6 +40,6 @@ pub(super) fn step(view: &View<'_>, grace_ms: u64) -> NextStep {
     if server.app_transactions > 0 && view.goal_age_ms() < grace_ms {
         return NextStep::rest();
     }
-    // This waits for running commits. If one is never acked, it times out with no effect, and the tablet stays primary.
+    // Going read-only waits for running commits. If one is never acked, it times out and the tablet stays primary.
     view.attempt(Action::CloseForDemotion)
 }

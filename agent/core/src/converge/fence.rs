@@ -29,8 +29,8 @@ pub(super) fn step(view: &View<'_>) -> NextStep {
     }
 }
 
-/// Restarts a fenced mysqld once, after the run `restart_after`, as no other tablet is known to have all acknowledged
-/// writes. It starts read-only without replication; the promise keeps it from serving, and the marker is rewritten.
+/// Restarts a fenced mysqld once, after its run `restart_after`, because no other tablet is known to have all
+/// acknowledged writes. It starts read-only and without replication, cannot serve, and is fenced again.
 pub(super) fn reveal(view: &View<'_>, restart_after: Incarnation) -> NextStep {
     let ended = matches!(view.observed.process, Process::Down { .. });
     if !ended && view.observed.server.is_none() && view.observed.unresponsive_ms.is_none() {
@@ -63,8 +63,8 @@ fn close(view: &View<'_>) -> NextStep {
         .iter()
         .any(|action| view.memory.failures_of(action) > 0)
         || view.memory.failures_of(&Action::KillMysqld) > 0;
-    // A waiting commit would block `super_read_only`, which would then take effect late, and a shutdown would return OK
-    // for it.
+    // Kill mysqld if a commit waits for an ack: it would delay `super_read_only`, and a clean shutdown would return OK
+    // to its client.
     let hangs = view.observed.unresponsive_ms.is_some() || view.observed.has_hanging_write();
     if late || server.wait_sessions > 0 || hangs {
         return view.attempt(Action::KillMysqld);

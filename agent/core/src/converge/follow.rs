@@ -16,21 +16,21 @@ use crate::{
 
 /// A channel that stopped with an error is restarted at this interval, in case the cause has been fixed.
 const RETRY_MS: u64 = 5_000;
-/// The part of each retry period in which a restart is tried. It is longer than the supervisor's pause between steps.
+/// How long, in each channel retry period, a restart is tried. Longer than the supervisor's pause between steps.
 const RETRY_WINDOW_MS: u64 = 300;
 /// On this error the IO thread would retry its old password for ever, although the desired state may have a new one.
 const ACCESS_DENIED: u32 = 1045;
 
 const COPIES_MAX: u32 = 3;
 
-/// The server that this tablet is to follow now.
+/// The migration's old server that this tablet should replicate from now, if any.
 pub(super) fn order(desired: &Desired) -> Option<&Follow> {
     let follow = desired.follow.as_deref();
     follow.filter(|it| desired.goal == Goal::Standby && !it.is_loading())
 }
 
 pub(super) fn step(view: &View<'_>, follow: &Follow) -> NextStep {
-    // No binary log needs truncating: all its writes are compared with the other tablets' when the replica set forms.
+    // The binary log need not be truncated: the tablets' writes are compared when the replica set is formed.
     if view.persisted.primaryship.is_some() && view.observed.is_down() {
         return NextStep::record(Record::PrimaryshipOver);
     }
@@ -77,8 +77,8 @@ pub(super) fn step(view: &View<'_>, follow: &Follow) -> NextStep {
     }
 }
 
-/// Clones the old server, with few attempts: a late failure kills mysqld after reading all data. Refusals cost nothing,
-/// so they do not add up.
+/// Clones the old server. Attempts are limited, because a late failure kills mysqld after reading all the data. An
+/// attempt that is refused costs nothing, and is not counted.
 fn copy(view: &View<'_>, follow: &Follow) -> NextStep {
     match &view.memory.old_copies_failed {
         Some((COPIES_MAX.., _, error)) => NextStep::blocked(format!(

@@ -36,7 +36,7 @@ pub(super) fn step(view: &View<'_>, order: &Order<'_>) -> NextStep {
         }
         Process::Held { why } => return NextStep::blocked(why.clone()),
         Process::Down { .. } => return restart(view, order),
-        // Commits waiting for acknowledgements block the clone that a future acker needs. Only a kill ends them.
+        // Commits waiting for acks block the clone that a future acker needs. Only killing mysqld ends them.
         Process::Up if order.restart_after == Some(view.observed.incarnation) => {
             return view.attempt(Action::KillMysqld);
         }
@@ -53,7 +53,7 @@ pub(super) fn step(view: &View<'_>, order: &Order<'_>) -> NextStep {
     }
 }
 
-/// The coordinator treats an exit as final, so mysqld is restarted only if the coordinator allows it for this exit.
+/// Restarts an exited primary's mysqld, but only if the coordinator allows it for this particular exit.
 fn restart(view: &View<'_>, order: &Order<'_>) -> NextStep {
     if order.restart_after != Some(view.observed.incarnation) {
         return NextStep::blocked(

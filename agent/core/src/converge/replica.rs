@@ -21,14 +21,14 @@ use crate::{
 /// How long the source must refuse a replica before it is cloned. A source still applying its relay log refuses
 /// replicas that are ahead.
 const FATAL_PATIENCE_MS: u64 = 10_000;
-/// How long the source must refuse an acker before it is cloned. By then it would know if another acker took over.
+/// How long the source must refuse an acker before it is cloned: long enough for another acker to take over.
 const ACKER_PATIENCE_MS: u64 = 60_000;
 /// The delay between restarts of an IO thread that the source refuses.
 const REFUSED_RETRY_MS: u64 = 200;
 /// How long a newly started IO thread may take to show its semi-sync status.
 const SEMI_SYNC_SETTLED_MS: u64 = 2_000;
 
-/// Replicas that are not ackers delay connecting by this much: writes wait for the ackers, which need disk and CPU.
+/// Non-ackers wait this long to connect to a new primary, to leave its disk and CPU to the ackers that writes need.
 const OTHERS_FIRST_MS: u64 = 300;
 
 /// The applier's errors for a relay log that it cannot read: at its start, and later.
@@ -119,7 +119,7 @@ fn lets_others_go_first(view: &View<'_>, order: &Order<'_>) -> bool {
         && view.observed.server.as_ref().is_some_and(is_idle)
 }
 
-/// Handles a former primary's lost transactions, which a start would commit, or which a running mysqld has committed.
+/// Removes a former primary's lost transactions, which starting mysqld would commit, or which it has committed.
 fn end_primaryship(
     view: &View<'_>,
     order: &Order<'_>,
@@ -148,7 +148,7 @@ fn end_primaryship(
             kept,
             epoch: primaryship.epoch,
         })),
-        // Keep the record of having been primary: missing data may reappear, with their lost transactions.
+        // Keep the record of having been primary: a missing data directory may return with lost transactions.
         Process::Absent | Process::Down { .. } | Process::Held { .. } => None,
     }
 }
@@ -219,8 +219,8 @@ fn reached<'a>(order: &Order<'_>, server: &'a Server) -> Option<&'a str> {
     channel.source_uuid.as_deref().filter(|_| is_source)
 }
 
-/// Transactions of ended epochs that this tablet received but the failover did not keep. Only the primary writes in an
-/// epoch, so these are all that are neither the current primary's nor in the epoch's starting GTID set.
+/// Transactions of ended epochs that this tablet received but the failover did not keep: all that are neither written
+/// by the current primary nor in the GTID set that the current epoch began with.
 fn unkept(order: &Order<'_>, server: &Server, primary: &str) -> GtidSet {
     // In the first epoch there is no history, and existing transactions must not count as lost.
     if order.history.is_empty() {
@@ -262,8 +262,8 @@ fn tell_stuck(view: &View<'_>, order: &Order<'_>, server: &Server) -> Option<Nex
     }))
 }
 
-/// A power failure can damage the relay logs of all ackers at once, and the last acker is never cloned. What follows the
-/// damage can never be applied, so it is fetched again while the source is there.
+/// Discards an acker's damaged relay log and fetches it again while the source is connected. A power failure can damage
+/// the relay logs of all ackers at once, and the last acker is never cloned.
 fn fetch_relay_log_again(view: &View<'_>, order: &Order<'_>, server: &Server) -> Option<NextStep> {
     let channel = server.channel.as_ref()?;
     let (code, _) = channel.sql_error.as_ref()?;
@@ -330,8 +330,8 @@ fn copy(view: &View<'_>, order: &Order<'_>, server: &Server, reason: &str) -> Ne
         return NextStep::blocked(format!("{reason}; the last copy failed: {error}"));
     }
     let mut may_lose = own_errant(view, order, server);
-    // A tablet that awaits a clone has not connected to a later epoch's primary, so all it has beyond that epoch's
-    // start is lost.
+    // A tablet that awaits a clone has not connected to the new primary, so any transaction that it has beyond the
+    // GTIDs kept by the failover may be discarded.
     let primary = reached(order, server).or(view.persisted.clone_reason.as_ref().map(|_| ""));
     if let Some(primary) = primary {
         may_lose = may_lose.union(&unkept(order, server, primary));
@@ -374,7 +374,7 @@ fn connect(view: &View<'_>, order: &Order<'_>, server: &Server) -> Option<NextSt
     }
     match channel.io {
         ThreadState::Off => Some(start_io(view, channel)),
-        // The setting takes effect when the thread starts.
+        // The semi-sync setting only takes effect when the IO thread starts.
         ThreadState::On
             if server.replica_acknowledges != order.acker
                 && view.memory.io_runs_since(view.now_ms, SEMI_SYNC_SETTLED_MS) =>
@@ -442,8 +442,8 @@ fn remember(view: &View<'_>, order: &Order<'_>, server: &Server) -> NextStep {
     }
 }
 
-/// Whether the replica has all that its source, an open or chosen primary, had executed, and so every acknowledged
-/// write. Heartbeats prove nothing: a source also sends them while it skips transactions that the replica has.
+/// Whether the replica has received all that its source had executed, and so every acknowledged write. Replication
+/// heartbeats do not prove it: a source also sends them while it skips transactions that the replica has.
 fn has_caught_up(server: &Server, channel: &Channel) -> bool {
     let has_all = |theirs: &GtidSet| server.received.contains(theirs);
     channel.io == ThreadState::On && channel.source_executed.as_ref().is_some_and(has_all)

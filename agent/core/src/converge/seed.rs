@@ -1,5 +1,5 @@
-//! A tablet of an empty replica set that shards move to: it replaces its data by a clone of the old replica set's
-//! primary. Afterwards it is an ordinary replica of that primary, until the coordinator detaches it.
+//! Prepares a tablet of an empty replica set that shards are moved to: it clones the old replica set's primary. It is
+//! then an ordinary replica of that primary, until the coordinator detaches it.
 
 use vt_proto::{
     desired::{Desired, Goal},

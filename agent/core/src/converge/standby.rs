@@ -6,8 +6,8 @@ use super::{NextStep, View, running, settle_accounts, settle_users};
 use crate::{action::Action, observed::Process, persisted::Record};
 
 pub(super) fn step(view: &View<'_>) -> NextStep {
-    // Record this without waiting for mysqld: the first epoch may begin at once, and its failover needs tablets
-    // recorded as intact.
+    // Record at once that no acknowledged write can have been lost: the first epoch may begin before mysqld answers,
+    // and a failover needs tablets recorded as intact.
     let has_data = view.observed.process != Process::Absent;
     if has_data && view.persisted.replaced && view.persisted.clone_reason.is_none() {
         return NextStep::record(Record::NothingAcknowledged);

@@ -3,7 +3,7 @@
 use super::*;
 
 const APPLIER: u64 = 1;
-/// The id of a session that is no application, such as the host's root user or a backup.
+/// The id of a session that does not belong to an application, but to the host's root user or a backup.
 const OPERATOR: u64 = 2;
 
 /// Builds a lock. Session ids from 10 up are clients; those from 20 up are running a statement.

@@ -74,7 +74,7 @@ fn server(states: &[(u64, &str, SchemaChangeState)]) -> Server {
     }
 }
 
-/// Otherwise a tablet that its source refuses would look healthy at each retry, and never count as lost.
+/// If it were reported as running, a refused replica would look healthy at each retry, and never count as lost.
 #[test]
 fn an_io_thread_that_the_source_refuses_is_not_reported_as_running() {
     use ThreadState::{Connecting, Off, On};

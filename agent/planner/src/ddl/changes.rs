@@ -45,7 +45,7 @@ pub struct Changes {
     pub(super) converts_to: Option<String>,
     /// The table's default collation if ALTER TABLE sets it. It already applies to the columns in the same statement.
     pub(super) collation: Option<String>,
-    /// All its clauses, for the checks that need more than these fields.
+    /// All clauses of the statement, for the checks that need more than the other fields.
     pub(super) actions: Vec<Action>,
     pub(super) cascades: Vec<Cascade>,
     /// The columns that a new trigger assigns.
@@ -144,8 +144,8 @@ impl Changes {
         self.verb == Verb::AlterTable && !self.unnamed.is_empty()
     }
 
-    /// Whether `name` may be the generated name of an index or constraint that the statement adds. A shard that has one
-    /// which the last shard lacks has already run the statement, and would add a duplicate.
+    /// Whether `name` may be the name that MySQL generates for an index or constraint that the statement adds. A shard
+    /// with such a name that the last shard lacks has already run the statement, and would add a duplicate.
     pub fn is_done_by(&self, name: &str) -> bool {
         self.unnamed
             .iter()

@@ -44,7 +44,7 @@ impl TableFacts {
     }
 }
 
-/// Checks DDL for the table of `facts`.
+/// Checks a DDL statement against the vschema, for the table that `facts` describes.
 pub fn check_statement(
     changes: &Changes,
     vschema: &CompiledKeyspace,
@@ -178,7 +178,7 @@ fn is_cascaded(
     own.any(|it| it.sets_null || it.copies_updates && !(is_primary && is_spread(&it.parent)))
 }
 
-/// A column that becomes AUTO_INCREMENT in a sharded table. Each shard would number its rows that have NULL or 0 there.
+/// The column that the DDL makes AUTO_INCREMENT in a sharded table. Each shard would number its NULLs and 0s alone.
 pub fn newly_numbered(
     changes: &Changes,
     entry: &CompiledTable,

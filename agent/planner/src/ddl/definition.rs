@@ -17,7 +17,7 @@ use super::changes::Changes;
 use super::foreign;
 use super::functions::creates_unusable_function;
 
-/// A DDL statement that runs in every shard, differing only in the schema name.
+/// A DDL statement that runs in every shard, with only the schema name changed.
 #[derive(Debug, Clone)]
 pub struct Definition<'a> {
     pub ddl: DdlStatement<'a>,

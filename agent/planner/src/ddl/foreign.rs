@@ -4,7 +4,7 @@
 use vt_sql::{LexOptions, ddl::DdlStatement};
 use vt_vschema::{CompiledKeyspace, CompiledTable, ForeignKeyMode, TableKind};
 
-/// Pairs of a column and the parent's column.
+/// Pairs of a foreign key's column and the parent table's column that it refers to.
 type KeyColumns = [(String, String)];
 
 /// Refuses a table's foreign keys if child and parent rows could be in different shards.
@@ -59,8 +59,8 @@ fn judge(
         );
     }
     let (Some(child), Some(parent)) = (vschema.table(child), vschema.table(parent)) else {
-        // Migrations create tables before they are in the vschema. If a parent row is then in another shard, MySQL
-        // refuses the child.
+        // Accept the foreign key, as migrations create tables before they are in the vschema. MySQL itself refuses a
+        // child row whose parent is in another shard.
         return Ok(());
     };
     if share_shard(columns, child, parent) {

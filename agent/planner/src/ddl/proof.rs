@@ -78,7 +78,7 @@ impl Proof<'_> {
         .concat()
     }
 
-    /// A query that counts a table's distinct values in `columns` and `others`, and checksums those in `columns`.
+    /// A query that counts the distinct rows of `columns` plus `others` in a table, and checksums `columns`.
     pub fn count_query(table: &[u8], columns: &[String], others: &[String]) -> Vec<u8> {
         let names = |all: &[String]| Vec::from_iter(all.iter().map(|it| quoted_name(it)));
         let (columns, others) = (names(columns), names(others));

@@ -1,6 +1,6 @@
 //! Splits the file of LOAD DATA into lines and fields, as a MySQL server does.
 
-/// A field's value. `None` is NULL.
+/// The value of one field of a LOAD DATA line. `None` is NULL.
 pub type Field = Option<Vec<u8>>;
 
 /// The FIELDS and LINES clauses. Neither terminator is empty.

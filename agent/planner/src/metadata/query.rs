@@ -108,7 +108,7 @@ fn edits(
 pub enum WantedName {
     /// Shard schema names, as the server has them.
     Schema,
-    /// Columns keep their schema names, which are converted later: in the response, or by the enclosing query.
+    /// Columns keep shard schema names, which the router's response or an enclosing query converts later.
     Shown,
     /// Keyspace names, as the client knows them.
     Keyspace,
@@ -253,7 +253,7 @@ impl Rewriter<'_> {
         match self.tree.kind(id) {
             NodeKind::Column if self.names_schema(id, 0) => Operand::Column,
             NodeKind::Call { .. } if self.is_own_name(id) => Operand::Own,
-            // Other literals are numbers, or strings in another notation.
+            // Only plain strings and NULL count here: other literals are numbers, or strings in another notation.
             NodeKind::Literal(Literal::Text | Literal::Null) => Operand::Constant,
             NodeKind::Quantified { .. } | NodeKind::Subquery | NodeKind::Query => {
                 let body = self.tree.children(id).find(|child| {

@@ -1,5 +1,5 @@
-//! Calls that ask for session state which only the router has. Each is replaced by its value, so that a server can run
-//! the rest of the statement.
+//! Replaces calls such as USER() and ROW_COUNT(), whose values only the router's session has, by those values, so that
+//! a server can run the rest of the statement.
 
 use vt_sql::{
     Kind, LexOptions, Span, TokenKind,

@@ -56,7 +56,7 @@ pub struct Subject {
     schemas: Option<Vec<SchemaName>>,
     /// Whether the query reads a table without a condition on the schema, if only in one branch of a UNION.
     pub is_open: bool,
-    /// Whether one server's answer is better than an error although `is_open` is set: clients read SCHEMATA when they
+    /// Whether one server's partial answer beats an error, although no schema is named: clients read SCHEMATA when they
     /// connect, and a condition that cannot be analysed may well name a schema of that server.
     pub may_be_partial: bool,
     /// Whether the query reads only `information_schema` and does not call DATABASE(), so it means the same in every
@@ -199,7 +199,7 @@ impl Conditions<'_> {
         }
     }
 
-    /// The union of the schemas that these conditions name. It is no intersection, as they may be on different tables.
+    /// The schemas that these conditions name: their union, because the conditions may be on different tables.
     fn all_of(&self, conditions: impl Iterator<Item = NodeId>) -> Option<Vec<SchemaName>> {
         let found: Vec<_> = conditions.filter_map(|it| self.schemas(it)).collect();
         (!found.is_empty()).then(|| found.concat())

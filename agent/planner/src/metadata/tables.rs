@@ -6,7 +6,7 @@ pub struct Listed {
     pub name: &'static str,
     /// The column or expression that gives a row's schema.
     pub owner: &'static str,
-    /// Whether that schema name is in MySQL's file name encoding, which escapes some characters.
+    /// Whether the schema name in `owner` is in MySQL's file name encoding, which escapes some characters.
     pub is_of_file: bool,
     /// The columns that hold schema names.
     columns: &'static [&'static str],
@@ -101,7 +101,7 @@ pub struct SchemaColumns;
 impl Columns for SchemaColumns {
     fn has(&self, schema: Option<&[u8]>, table: &[u8], column: &[u8]) -> Option<bool> {
         let table = Listed::of(schema, table)?;
-        // Nothing is known about other columns.
+        // Answer only for columns that may hold a schema name. Nothing is known about the others.
         may_name_schema(column).then(|| table.names_schema(column))
     }
 }

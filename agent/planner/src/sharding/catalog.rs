@@ -66,7 +66,7 @@ pub trait Catalog {
         None
     }
 
-    /// A table's [`Details`]. `None` if they have not been read yet.
+    /// A table's view definition, triggers and stray rows ([`Details`]). `None` if they have not been read yet.
     fn details(&self, _keyspace: &str, _table: &[u8]) -> Option<&Details> {
         Some(Details::NONE)
     }
@@ -124,7 +124,7 @@ pub trait Catalog {
         true
     }
 
-    /// Whether an earlier statement of the client's transaction may have started the snapshot that queries read.
+    /// Whether an earlier statement of the client's transaction may already have started its InnoDB snapshot.
     fn has_older_snapshot(&self) -> bool {
         false
     }
@@ -134,7 +134,7 @@ pub trait Catalog {
         false
     }
 
-    /// How many rows a sorted page would have to read and discard before it is worth probing the shards for bounds.
+    /// How many rows ORDER BY .. LIMIT must discard before it pays to first query the shards for the page's bounds.
     fn rows_worth_a_probe(&self) -> u64 {
         ROWS_WORTH_A_PROBE
     }
@@ -145,7 +145,7 @@ pub trait Catalog {
         false
     }
 
-    /// Whether a statement may go to all shards because no condition narrows it.
+    /// Whether a statement with no condition that selects shards may run on all shards of the keyspace.
     fn may_scatter(&self, _keyspace: &str) -> bool {
         true
     }
@@ -155,13 +155,13 @@ pub trait Catalog {
         BATCH_ROWS
     }
 
-    /// Whether planning a query may lock its rows, and ask [`super::Question::Uncommitted`] for them. It may not if the query is only
+    /// Whether planning a query may lock its rows and read them at READ UNCOMMITTED. It may not if the query is only
     /// explained, or if its transaction has to stay on one connection.
     fn may_claim_rows(&self) -> bool {
         false
     }
 
-    /// Whether the caller undoes an upsert that fails with a duplicate key or [`super::Refusal::Overtaken`], and plans it again.
+    /// Whether the caller undoes and replans an upsert that fails because another session inserted the same key.
     fn repeats_upserts(&self) -> bool {
         false
     }
@@ -176,7 +176,7 @@ pub trait Catalog {
         true
     }
 
-    /// Whether `sql_safe_updates` is on. A server checks that only if it gets the client's own conditions.
+    /// Whether `sql_safe_updates` is on. A server can enforce it only if it gets the client's own WHERE clause.
     fn has_safe_updates(&self) -> bool {
         false
     }

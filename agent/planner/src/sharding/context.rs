@@ -131,7 +131,7 @@ pub struct Statement<'a> {
 }
 
 impl Statement<'_> {
-    /// Parses another text for a pass that reads or finishes it by itself. No pass runs on it.
+    /// Parses `sql` in this statement's context and calls `then`, without running the planner's passes on it.
     pub fn reparse<T>(
         &self,
         sql: &[u8],
@@ -172,7 +172,7 @@ impl Statement<'_> {
         result
     }
 
-    /// Query, Insert, Update or Delete.
+    /// The kind of statement: Query, Insert, Update or Delete.
     pub fn kind(&self) -> NodeKind {
         self.tree.kind(self.tree.root())
     }

@@ -1,6 +1,6 @@
 //! Limits on the size of one statement, and on the rows that the router holds for it.
 
-/// The default for [`super::Catalog::hold_memory`].
+/// The default limit on the memory for planning one statement; see [`super::Catalog::hold_memory`].
 pub const MEMORY_BYTES_MAX: usize = 1 << 30;
 /// The most levels of nested queries, including through common table expressions. MySQL allows 63.
 pub const QUERY_DEPTH_MAX: usize = 100;
@@ -8,18 +8,18 @@ pub const QUERY_DEPTH_MAX: usize = 100;
 pub const TABLE_USES_MAX: usize = 2_000;
 /// The most aggregates in a statement, as planning time is quadratic in them. It equals MySQL's column limit per table.
 pub const AGGREGATES_MAX: usize = 4_096;
-/// Rewrites of rewrites. Every level of views is one, and so is every level of nested statements.
+/// The most times that a statement is rewritten in a row. Each level of views or nested statements counts once.
 pub const REWRITES_MAX: usize = 200;
 
 /// The most rows in the answer to one planner question. The router holds them in memory.
 pub const ROWS_ASKED_MAX: usize = 100_000;
-/// The default for [`super::Catalog::batch_rows`].
+/// By default, about how many rows of a large INSERT .. SELECT pass through the router at a time.
 pub const BATCH_ROWS: usize = 20_000;
 
-/// The default for [`super::Catalog::rows_worth_a_probe`]. Copying and sorting as many takes a few ms, like a probe.
+/// How many rows a sorted page must discard to justify a query for its bounds. Either costs a few ms at this size.
 pub const ROWS_WORTH_A_PROBE: u64 = 4_000;
 
-/// The default for [`super::Catalog::shipped_bytes_max`].
+/// The default limit on the size, as SQL text, of the rows fetched from other servers for one statement.
 pub const SHIPPED_BYTES_MAX: usize = 48 << 20;
 
 /// Limits on passing join keys from one table to another.

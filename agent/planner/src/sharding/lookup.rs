@@ -85,8 +85,8 @@ pub fn shards(
     Some(shards)
 }
 
-/// Whether the rows may be read from an older snapshot than the lookup. Each replica set has its own snapshot, and a
-/// consistent lookup is read without one.
+/// Whether the table's rows may be read from an older snapshot than the lookup table. Each replica set has its own
+/// snapshot, and a consistent lookup is read without one.
 fn is_of_another_time(statement: &Statement<'_>, used: &RoutedTable<'_>, lookup: &Lookup) -> bool {
     let (tree, root) = (statement.tree, statement.tree.root());
     if !statement.catalog.has_older_snapshot()
@@ -95,13 +95,13 @@ fn is_of_another_time(statement: &Statement<'_>, used: &RoutedTable<'_>, lookup:
     {
         return false;
     }
-    // A full-text index has no snapshots either, and works only within one shard.
+    // Exempt MATCH: like a lookup, a full-text index ignores snapshots, and it works only within one shard.
     let is_match =
         |it| tree.kind(it) == NodeKind::Name && statement.text(it).eq_ignore_ascii_case(b"MATCH");
     used.lock(statement).is_none() && !tree.descendants(root).any(is_match)
 }
 
-/// Whether the statement may want rows that have no entry, because a further column of the vindex is NULL.
+/// Whether the statement may match rows that have no lookup entry, because a later vindex column is NULL.
 fn may_lack_rows(
     statement: &Statement<'_>,
     used: &RoutedTable<'_>,
@@ -139,7 +139,7 @@ fn searched(statement: &Statement<'_>, lookup: &Lookup, node: NodeId) -> Option<
     }
 }
 
-/// The literal that the lookup table stores for a key. For a text, it is the number that stands for that text.
+/// The literal that the lookup table stores for a key. Loosely compared text is stored as a numeric hash.
 pub fn first_value(lookup: &Lookup, key: &Key<'_>) -> Option<Vec<u8>> {
     written(lookup.key(key.value()?)?)
 }
@@ -251,12 +251,12 @@ pub fn entry(
     Ok(Some(entry))
 }
 
-/// Whether the lookup has a transaction of its own; see [`consistent`].
+/// Whether the lookup table is written in a separate transaction from the client's; see [`consistent`].
 pub fn is_apart(statement: &Statement<'_>, used: &RoutedTable<'_>, lookup: &Lookup) -> bool {
     lookup.is_consistent && spans_sets(statement, used, lookup)
 }
 
-/// Whether the lookup and its table may span replica sets. Once moved, shards always count, as orphans may remain.
+/// Whether a lookup table and its owner may be on different replica sets, or were before a move that left orphans.
 fn spans_sets(statement: &Statement<'_>, used: &RoutedTable<'_>, lookup: &Lookup) -> bool {
     let home = lookup.keyspace().unwrap_or(used.keyspace.name);
     if lookup.is_consistent

@@ -79,7 +79,7 @@ impl PassLoop<'_> {
     }
 }
 
-/// How a text has come from the client's.
+/// The rewrites that led from the client's statement to the current SQL text.
 #[derive(Default)]
 struct History {
     /// The pass of each rewrite, including those of the statements that it is nested in.
@@ -105,7 +105,7 @@ impl History {
     }
 }
 
-/// What the passes of one text share. Each part is computed for the first pass that needs it, since that may be refused.
+/// Inputs shared by the passes over one SQL text. Each is computed on first use, because computing it may fail.
 #[derive(Default)]
 struct PassInputs<'a> {
     tables: Option<Vec<RoutedTable<'a>>>,

@@ -40,7 +40,7 @@ pub const PASSES: &[Pass] = &[
     pass("checks", Tables(all_statements::checks)),
     pass("no_tables", Tables(all_statements::no_tables)),
     pass("column_list", Text(insert::column_list)),
-    // Up to here, every table has all its shards.
+    // Before this pass, every table is assumed to need all its shards.
     pass("routing", Tables(all_statements::routing)),
 
     pass("assignment", Query(variables::assignment)),
@@ -68,7 +68,7 @@ pub const PASSES: &[Pass] = &[
     pass("insert_in_shards", Insert(insert_in_shards::run)),
     pass("insert_select", Insert(insert_select::run)),
     pass("unique_keys", Values(duplicate_key::unique_keys)),
-    // The lock belongs before the search for conflicts, and a text from `vindex_values` has been through that search.
+    // Lock lookup values before searching for conflicts. SQL rewritten by `vindex_values` has been searched already.
     pass("lock_lookups", Values(duplicate_key::lock_lookups)).with(&[NotAfter("vindex_values")]),
     pass("conflicts", Values(duplicate_key::conflicts)),
     pass("vindex_values", Values(insert::vindex_values)).with(&[Once, NotAfter("unique_keys")]),
@@ -87,6 +87,6 @@ pub const PASSES: &[Pass] = &[
     pass("by_key", Change(update_delete::by_key)),
 ];
 
-// PREPARE needs these too.
+// These two passes also run when a statement is planned for PREPARE.
 pub const PLAIN_SYNTAX: Pass = pass("plain_syntax", Text(all_statements::plain_syntax));
 pub const REFERENCE_SOURCES: Pass = pass("reference_sources", Tables(reference_tables::sources));

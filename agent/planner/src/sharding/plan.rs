@@ -46,7 +46,7 @@ impl Part {
         bytes.windows(DERIVED_END.len()).any(|it| it == DERIVED_END)
     }
 
-    /// The final SQL, with the rows of `fetched` filled in by fetch index; see [`Shipment::into_sql`].
+    /// The final SQL, with the rows fetched from other servers filled in. `fetched` is indexed by fetch.
     pub fn sql(&self, fetched: &[Vec<u8>]) -> Vec<u8> {
         let mut sql = Vec::with_capacity(self.text.bytes.len());
         let mut at = 0;
@@ -85,7 +85,7 @@ impl Fetch {
         self.columns.len()
     }
 
-    /// The name of a DATE, DATETIME or TIMESTAMP column, if it has one.
+    /// The name of a DATE, DATETIME or TIMESTAMP column of the fetched rows, if there is one.
     pub fn date_column(&self) -> Option<&str> {
         let mut dates = self.columns.iter().filter(|it| shipment::is_date(it));
         dates.next().map(|it| it.name.as_str())
@@ -102,7 +102,7 @@ impl Fetch {
 pub enum Route {
     /// The statement names no table of a keyspace, so any server can run it.
     Anywhere,
-    /// One part runs, and its result goes to the client.
+    /// One statement runs on one server, and its result goes to the client.
     One(Part),
     /// The rows of all parts go to the client, in any order.
     Appended(Vec<Part>),
@@ -201,12 +201,12 @@ pub enum StepKind {
     Part(Part),
     /// A statement to plan like a client's, after the earlier steps. It may name keyspaces that the client's does not.
     Statement(Vec<u8>),
-    /// Like `Statement`, for a consistent lookup's table, in a transaction that commits before the client's.
+    /// A statement on a consistent lookup's table, planned late and run in a transaction that commits first.
     Lookup(Vec<u8>),
     /// Lookup entries to delete after the commit: see [`super::Leftovers`].
     Leave(Entries),
-    /// The values of these lookup entries now belong to other rows. `marking` runs as a [`StepKind::Lookup`] if they
-    /// changed rows within this transaction.
+    /// The values of the `old` lookup entries now belong to other rows. If they changed rows within this transaction,
+    /// the UPDATE `marking` runs in the lookup's transaction and points them to any shard.
     TakeOver {
         old: Entries,
         marking: Option<Vec<u8>>,
@@ -231,17 +231,17 @@ pub struct Plan {
     /// Whether this is a write that may store the current time.
     pub reads_clock: bool,
     pub scatter: Scatter,
-    /// The query joins only the first rows of a table, and its answer is right only if it has so many rows. Otherwise it is
-    /// planned again, with its number of rows in [`Answers::returned`].
+    /// Set if the query joins only a table's first rows, and so is correct only if it returns this many rows. Otherwise
+    /// it is planned again, with the actual count in [`Answers::returned`].
     pub rows_expected: Option<u64>,
-    /// With `rows_expected`: the answers that have led to this plan.
+    /// If `rows_expected` is set: the answers to the planner's questions, kept for planning the query again.
     pub answers: Answers,
-    /// The passes that rewrote or planned it, or queried a server for it. Each is named once.
+    /// The passes that rewrote or planned the statement, or queried a server for it. Each is named once.
     pub passes: Vec<&'static str>,
 }
 
 impl Plan {
-    /// The only part of a plan with [`Plan::rows_expected`], and that number.
+    /// If the plan is only correct with a certain row count, returns its single statement and that count.
     pub fn uncertain(&self) -> Result<Option<(&Part, u64)>, Refusal> {
         let Some(expected) = self.rows_expected else {
             return Ok(None);

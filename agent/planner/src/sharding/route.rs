@@ -16,7 +16,7 @@ use crate::sharding::plan::Scatter;
 use crate::sharding::refusal::Refusal;
 use crate::sharding::table::RoutedTable;
 
-/// Leaves each table the shards that matter.
+/// Narrows each table's list of shards to those that the statement can touch.
 pub fn narrow<'a>(statement: &Statement<'a>, all: &mut [RoutedTable<'a>]) -> Result<(), Refusal> {
     for index in 0..all.len() {
         let mut used = all[index].clone();

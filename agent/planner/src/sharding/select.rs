@@ -1,5 +1,5 @@
-//! The parts of a query's plan. One server gets the client's text, with each table replaced by its shard or by a
-//! union of shards, and computes everything else, from joins to window functions.
+//! Builds a query's SQL for the server that answers it. That server gets the client's text, with each table replaced by
+//! its shard or a union of shards, and computes everything else, from joins to window functions.
 
 pub mod automatic_keys;
 pub mod columns;

@@ -91,7 +91,7 @@ impl RoutedTable<'_> {
         self.table.is_some() && self.columns(statement).iter().any(|it| it.is_of_view)
     }
 
-    /// The table's id sequence and column. `None` without one, or if all rows are in one shard, which numbers them.
+    /// The table's sequence and id column. `None` if it has none, or is in one shard, where MySQL generates ids.
     pub fn sequence(&self, statement: &Statement<'_>) -> Option<(Sequence, String)> {
         let table = self.table?;
         let own = self.keyspace.name.to_owned();
@@ -123,7 +123,7 @@ pub fn changed<'s, 'a>(
     all.iter().filter(|it| statement.names.table(it.id).changes)
 }
 
-/// None: it writes to several.
+/// The one table that the statement writes to. `None` if it writes to several.
 pub fn only_changed<'s, 'a>(
     statement: &Statement<'_>,
     all: &'s [RoutedTable<'a>],
@@ -132,7 +132,7 @@ pub fn only_changed<'s, 'a>(
     tables.next().filter(|_| tables.next().is_none())
 }
 
-/// The first table metadata that the catalog lacks. Unsharded tables count only if several keyspaces are used.
+/// A request for the first missing table metadata. Unsharded tables need it only if several keyspaces are used.
 pub fn unknown(statement: &Statement<'_>, all: &[RoutedTable<'_>]) -> Option<Question> {
     let is_mixed = all
         .iter()
@@ -150,7 +150,7 @@ pub fn unknown(statement: &Statement<'_>, all: &[RoutedTable<'_>]) -> Option<Que
         } else {
             it.is_unlisted() && !columns.is_empty() && known.is_none()
         };
-        // Whether a view stays unexpanded depends on whether its base table is also a view.
+        // Whether a view is replaced by its query depends on whether its base table is also a view.
         let base = known.and_then(|it| it.view.as_ref()?.only_table.as_ref());
         if let Some(table) = base.filter(|base| {
             catalog.is_granted_singly(keyspace, &it.name)
@@ -170,7 +170,7 @@ fn details_question(table: &RoutedTable<'_>) -> Question {
     }
 }
 
-/// The table's details. If the catalog lacks them, planning stops with a question for them.
+/// The table's detailed metadata. If the catalog lacks it, planning stops and asks the caller to load it.
 pub fn details<'a>(
     statement: &Statement<'a>,
     table: &RoutedTable<'_>,
@@ -352,7 +352,7 @@ pub fn owners(used: &RoutedTable<'_>, destination: Destination) -> Vec<usize> {
     }
 }
 
-/// The table's indexes. If the catalog lacks them, planning stops with a question for them.
+/// The table's indexes. If the catalog lacks them, planning stops and asks the caller to load them.
 pub fn keys<'a>(statement: &Statement<'a>, table: &RoutedTable<'_>) -> Result<&'a Keys, Refusal> {
     let known = statement.catalog.keys(table.keyspace.name, &table.name);
     known.ok_or_else(|| {
@@ -380,7 +380,7 @@ pub fn unqualify(statement: &Statement<'_>, all: &[RoutedTable<'_>], splices: &m
     for node in tree.descendants(tree.root()) {
         let names: Vec<Span> = match tree.kind(node) {
             NodeKind::Column => tree.children(node).map(|it| tree.span(it)).collect(),
-            // `s.t.*`
+            // The parts of `schema.table.*`.
             NodeKind::Star => tree.children(node).map(|it| tree.span(it)).collect(),
             _ => continue,
         };

@@ -68,7 +68,7 @@ impl Skeleton {
             at = token.span.end;
         }
         self.key.extend_from_slice(&sql[at..]);
-        // Zero bytes in the key must all be literal markers, or two different statements could share a key.
+        // A zero byte marks a literal in the cache key. Any other zero byte could give two statements the same key.
         let is_clear = self.key.iter().filter(|it| **it == 0).count() == self.literals.len();
         if !is_clear {
             *self = Self::default();
@@ -88,7 +88,7 @@ impl Skeleton {
     }
 }
 
-/// A reusable plan for all statements with the same skeleton key.
+/// A reusable plan for all statements that differ only in their literal values.
 #[derive(Debug)]
 pub struct Template {
     /// The index of the literal that determines the shard.
@@ -100,13 +100,13 @@ pub struct Template {
     needs_keys: bool,
     vindex: Arc<Vindex>,
     table: Vec<u8>,
-    /// The position of the table name: the number of literals before it, then its span within that segment.
+    /// Where the table name is: the number of literals before it, then its span counted from the last of them.
     segment: usize,
     name: Span,
 }
 
 impl Template {
-    /// Builds a template from a statement that was planned as `part`.
+    /// Builds a reusable plan from a statement and `part`, the SQL that the planner produced for it.
     pub fn of(
         sql: &[u8],
         skeleton: &Skeleton,
@@ -178,7 +178,7 @@ impl Template {
         self.needs_keys
     }
 
-    /// The explicit id that a matching INSERT stores, and the sequence that must be past it before the plan is used.
+    /// The id that an INSERT gives explicitly, and its sequence, which must be advanced past that id first.
     pub fn explicit_id(&self, sql: &[u8], skeleton: &Skeleton) -> Option<(&Sequence, u64)> {
         let sequence = self.sequence.as_ref()?;
         let (span, _) = skeleton.literals.get(self.decides)?;
@@ -205,7 +205,7 @@ impl Template {
         Some((shard, filled))
     }
 
-    /// The first half of [`Template::fill`]: computes the keyspace id.
+    /// Computes the keyspace id from the statement's sharding key literal, as [`Template::fill`] does first.
     pub fn id(&self, sql: &[u8], skeleton: &Skeleton, options: &LexOptions) -> Option<KeyspaceId> {
         let (span, literal) = *skeleton.literals.get(self.decides)?;
         let text = span.of(sql);
@@ -240,7 +240,7 @@ impl Template {
         }
     }
 
-    /// The second half of [`Template::fill`]: appends the SQL, with the table name qualified by `schema`.
+    /// Appends the SQL to `out`, with the table name qualified by `schema`.
     pub fn write(&self, sql: &[u8], skeleton: &Skeleton, schema: &str, out: &mut Vec<u8>) {
         let start = skeleton.start(self.segment);
         out.reserve(sql.len() + schema.len() + "``.``".len());

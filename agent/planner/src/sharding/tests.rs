@@ -241,7 +241,7 @@ fn a_scatter_can_be_forbidden() {
     }
 }
 
-/// A case begins with the session's keyspace or `-`, and its role.
+/// Each test case begins with the session's keyspace (`-` for none) and its tablet role.
 #[test]
 fn routing_rules_redirect_table_names() {
     let document = r#"{

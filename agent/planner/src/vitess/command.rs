@@ -27,9 +27,9 @@ pub enum Command {
     Metadata(Option<Like>),
     /// SHOW KEYSPACES or SHOW VITESS_KEYSPACES, which return the column `Database`.
     Keyspaces(Option<Like>),
-    /// SHOW VSCHEMA TABLES: [`super::tables`]
+    /// SHOW VSCHEMA TABLES, answered by [`super::tables`].
     VschemaTables,
-    /// SHOW VSCHEMA KEYSPACES: [`super::keyspaces`]
+    /// SHOW VSCHEMA KEYSPACES, answered by [`super::keyspaces`].
     VschemaKeyspaces,
     /// SHOW VSCHEMA VINDEXES: see [`super::vindexes`], or [`super::table_vindexes`] if a table is given.
     VschemaVindexes(Option<TableName>),

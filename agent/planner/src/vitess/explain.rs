@@ -82,7 +82,7 @@ fn route(sql: &[u8], plan: &Plan, sets: &dyn Fn(usize) -> String) -> Operator {
                 ..Operator::new("OneTransaction")
             }
         }
-        // The plan is incomplete: it shows what the planner has to ask first.
+        // The plan is incomplete: it shows the query that the planner must run before it can continue.
         Route::Ask(question) => {
             let operator_type = match question {
                 Question::Columns { .. } => "ColumnsFirst",
@@ -110,7 +110,7 @@ fn asking(operator_type: &'static str, query: &[u8]) -> Operator {
     }
 }
 
-/// The operator for one part. In its SQL, a comment with the table name marks where fetched rows will go.
+/// The VEXPLAIN operator for one server's SQL, in which a comment with a table name marks where fetched rows go.
 fn part(
     operator_type: &'static str,
     part: &Part,

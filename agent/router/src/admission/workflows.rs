@@ -8,7 +8,7 @@ use super::Admission;
 use crate::backend::layout::NO_SUCH_TABLE;
 use crate::error::{RouterError, WorkflowError};
 
-/// Refuses SQL that names a parked table, whose rows a dump would save as if they were current.
+/// Refuses SQL that names the unused ("parked") copy of a moving table: a dump would save its stale rows.
 pub(super) fn check_unparked(sql: &[u8], options: &LexOptions) -> Result<(), RouterError> {
     let names = Lexer::new(sql, options).filter(|it| it.kind.is_name());
     match names
@@ -28,7 +28,7 @@ pub(super) fn check_unparked(sql: &[u8], options: &LexOptions) -> Result<(), Rou
 }
 
 impl Admission<'_> {
-    /// Refuses the names of parked tables, and new views and programs on tables that move between keyspaces.
+    /// Refuses SQL that names the unused copy of a table that is moving, or creates a view or routine on such a table.
     pub(super) fn check_moving_tables(
         &self,
         named: &[String],

@@ -25,7 +25,7 @@ pub(super) fn hides_collation(assignments: &[Assignment]) -> bool {
     })
 }
 
-/// Adds `READ_BY` to each list of tracked variables, and `COLLATION` to each SET that changes it implicitly.
+/// Rewrites SET statements so that the server keeps reporting `sql_mode`, the character set and the collation.
 pub fn keep_reports(sql: &[u8], options: &LexOptions) -> Result<Vec<u8>, RouterError> {
     let mut out = Vec::with_capacity(sql.len() + 512);
     let mut from = 0;
@@ -36,7 +36,7 @@ pub fn keep_reports(sql: &[u8], options: &LexOptions) -> Result<Vec<u8>, RouterE
         let is_choice = |it: &&Assignment| {
             it.scope == Scope::Session && Untracked::by(&it.name) == Untracked::Reports
         };
-        // Not if the client sets its own tracked variables: it would receive the extra report.
+        // Ask for the collation only if the client does not choose tracked variables: it would get the extra report.
         if hides_collation(&assignments) && !assignments.iter().any(|it| is_choice(&it)) {
             let behind = statement.span.start + SET.len();
             out.extend_from_slice(&sql[from..behind]);
@@ -71,7 +71,7 @@ fn is_closed(sql: &[u8], value: Span, options: &LexOptions) -> bool {
     depth == Some(0) && value.start < value.end
 }
 
-/// Writes `value` plus the `READ_BY` variables that it lacks. MySQL rejects a list with duplicates.
+/// Writes the client's list of tracked variables, plus those of `READ_BY` that it lacks. MySQL rejects duplicates.
 fn put_choice(out: &mut Vec<u8>, value: &[u8]) {
     let value = if value.eq_ignore_ascii_case(b"default") {
         &b"@@GLOBAL.session_track_system_variables"[..]

@@ -34,7 +34,7 @@ pub async fn acquire(
         Box::pin(super::moving::wait_for_shards(worker, state, request)).await?;
     }
     let lease = pin!(find(worker, state, request, retries)).await?;
-    // A different connection, or one that ran setup statements, would report another statement's counts.
+    // Row counts must come from the connection that ran the previous statement, with nothing run on it since.
     if request.traits.intersects(Traits::COUNTS)
         && state.answered > 0
         && !state.is_counted_by(&lease.connection)
@@ -95,7 +95,7 @@ async fn find(
             }
         };
         let lent = {
-            // Pinned here, because `select!` would copy them.
+            // `pin!` these large futures here, because `select!` would otherwise copy them.
             let lent = pin!(checkout(worker, state, &place));
             let given_up = pin!(given_up(worker, &place));
             tokio::select! {
@@ -241,7 +241,7 @@ async fn keep_lease(
         return Err(RouterError::SeveralReplicaSets { first, second });
     }
     if state.is_bound() {
-        // The connection is closed, and the session state that only it held is lost.
+        // Dropping the lease closes the connection, so session state that only it held is lost.
         return Ok(Kept::No);
     }
     // Reset the connection, so that no other session can read this session's warnings.
@@ -250,8 +250,8 @@ async fn keep_lease(
     Ok(Kept::No)
 }
 
-/// Whether the session holds a GET_LOCK() lock on a primary that is about to switch over. That primary waits briefly
-/// for the release, so the session's statements must not be held until then.
+/// Whether the session holds a GET_LOCK() lock on a primary that is about to switch over. The switchover waits briefly
+/// for the lock's release, so the router must let this session's statements through.
 fn finishes_lock(worker: &Worker, state: &State, lease: &Lease, resolution: &Resolution) -> bool {
     matches!(
         resolution,
@@ -264,8 +264,8 @@ fn finishes_lock(worker: &Worker, state: &State, lease: &Lease, resolution: &Res
         && !lease.place.is_replaced(&worker.topology.load())
 }
 
-/// Whether the connection has outdated privileges and is pinned only for warnings that this request does not read. Each
-/// access error on it would pin it again.
+/// Whether the connection has outdated privileges, and is kept only for warnings that this request does not read. It
+/// must be replaced, or each access error would make the session keep it again.
 fn is_outdated(state: &State, lease: &Lease, place: &ServerPlace, request: &Request) -> bool {
     let login = place.bucket.key.login.as_ref();
     state.pins.diagnostics
@@ -275,7 +275,7 @@ fn is_outdated(state: &State, lease: &Lease, place: &ServerPlace, request: &Requ
         && !lease.connection.has_rights_of(login)
 }
 
-/// Switches the held connection to another `Place`, such as another schema, on the same server.
+/// Switches the session's connection to another `ServerPlace`, such as another schema, on the same server.
 async fn turn(
     worker: &Worker,
     state: &mut State,

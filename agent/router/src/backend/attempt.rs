@@ -249,7 +249,7 @@ impl Exchange<'_, '_> {
         })
     }
 
-    /// Whether another statement of the session has an open cursor on the server statement with this number.
+    /// Whether another prepared statement of the session shares server statement `number` and has a cursor open on it.
     fn is_under_cursor(&self, number: u64, id: u32) -> bool {
         // Fast path: there is almost never a cursor.
         !self.state.pins.cursors.is_empty()
@@ -318,7 +318,7 @@ pub fn endpoint_text(place: &ServerPlace) -> String {
     format!("{}:{}", place.endpoint().host, place.endpoint().port)
 }
 
-/// Puts `id` into each command of `wire`.
+/// Writes the prepared statement id `id` into each command packet of `wire`.
 fn replace_ids(wire: &mut [u8], id: u32) -> Result<(), vt_wire::Malformed> {
     let mut rest = wire;
     let mut continued = false;

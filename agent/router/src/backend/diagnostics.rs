@@ -1,5 +1,5 @@
-//! Row counts and warnings of a statement that ran as several. No single server has them all, so the router keeps them
-//! for the next statement.
+//! Row counts and warnings of a client statement that ran as several statements. No single server has them all, so the
+//! router keeps them for the next statement.
 
 use vt_planner::metadata::Fact;
 use vt_wire::result_set::TextResult;

@@ -81,7 +81,7 @@ impl Head {
     }
 }
 
-/// Gives a column definition without a schema the names and flags of `origin`. The type stays, as rows use it.
+/// Fills a column definition that has no schema with the names and flags of `origin`, but keeps its own type.
 fn with_origin(own: &[u8], origin: &[u8]) -> Option<Vec<u8>> {
     /// The offset of the flags in the fixed-length part after the names.
     const FLAGS: std::ops::Range<usize> = 8..10;

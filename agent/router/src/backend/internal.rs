@@ -79,7 +79,7 @@ pub async fn run(
     Ok(without_error((summary, answer))?.1)
 }
 
-/// The same with a state that was made for this one request. Its connection is released.
+/// Runs a request in a session state that was made only for it, and then releases its connection.
 pub async fn run_once(
     worker: &Worker,
     state: &mut State,

@@ -6,7 +6,7 @@ use crate::catalog::StatementCatalog;
 use crate::state::{Database, State};
 
 impl Worker {
-    /// The catalog for a statement that uses the `named` keyspaces, if one is sharded or `is_planned` is set.
+    /// The metadata for planning a statement on the `named` keyspaces. `None` unless one is sharded or `is_planned`.
     #[must_use]
     pub fn catalog_for(
         &self,

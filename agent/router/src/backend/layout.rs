@@ -1,7 +1,7 @@
-//! Recognises statements that met a keyspace's switch between its old and its new shards.
+//! Recognises statements that failed because a workflow switched their keyspace from its old shards to new ones.
 //!
-//! The switch renames the tables that were in use, so a statement that was planned for them fails with error 1146, or
-//! with 1049 once their schema has been dropped, and has not run. The switch of a move makes the old copy read-only, which gives error 3989.
+//! The switch renames the old tables, so a statement planned for them fails without running: with error 1146, or 1049
+//! once their schema is dropped. A move between replica sets makes the old copy read-only: error 3989.
 
 use vt_proto::routing::{KeyspaceRoute, RoutingSnapshot};
 use vt_wire::error_code::{BAD_DATABASE, ErrorCode};
@@ -23,8 +23,8 @@ pub fn has_switched(before: &RoutingSnapshot, now: &KeyspaceRoute) -> bool {
     })
 }
 
-/// The error that makes the session plan its command again, if a switch may explain this one. The router may not have
-/// heard of the switch yet.
+/// If a workflow's switch of tables may have caused this server error, returns the error that makes the session plan
+/// its command again. The router may not have heard of the switch yet.
 #[must_use]
 pub fn replan_for(
     worker: &Worker,
@@ -47,7 +47,7 @@ pub fn replan_for(
     Some(RouterError::RoutingChanged(keyspace.name.to_string()))
 }
 
-/// Refuses an unplanned request from before a keyspace switched shards: it would run on the first shard only.
+/// Refuses a request that bypassed the planner if its keyspace has since changed shards: only the first would run it.
 pub fn check_request(
     state: &State,
     request: &Request,

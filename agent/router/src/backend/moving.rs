@@ -1,6 +1,6 @@
-//! Holds the requests for shards that are switching to another replica set. Requests for the keyspace's other shards pass.
+//! Holds the requests for shards that are switching to another replica set. Requests for other shards pass.
 //!
-//! This only spares clients errors and waits. What keeps writes from the wrong server is that MySQL refuses them.
+//! This only saves clients from errors and waits: MySQL itself refuses writes that reach the wrong server.
 
 use tokio::time::{Instant, sleep_until};
 use vt_proto::routing::{KeyspaceRoute, RoutingSnapshot};
@@ -10,8 +10,8 @@ use crate::catalog::is_sharded;
 use crate::error::{RouterError, WorkflowError};
 use crate::state::State;
 
-/// The keyspace whose moving shards a planned request may use. In a sharded keyspace its text names them, and its target is
-/// only a default schema, which all shards of a replica set share.
+/// The keyspace with moving shards that a planned request may use. For a sharded keyspace, the SQL is searched for the
+/// shards' schemas, because the request's default schema is the same for all shards of a replica set.
 fn moving_keyspace<'a>(
     snapshot: &'a RoutingSnapshot,
     request: &Request,
@@ -41,7 +41,7 @@ pub async fn wait_for_shards(
     request: &Request,
 ) -> Result<(), RouterError> {
     let (mut changes, mut place) = (worker.topology.subscribe(), None);
-    // The switch waits for a transaction that uses the shards already.
+    // A transaction that already uses the moving shards is not held: the workflow's switch waits for it to end.
     while !state.common.uses_moving_shards.get() {
         let snapshot = worker.topology.load();
         let Some(keyspace) = moving_keyspace(&snapshot, request) else {

@@ -36,8 +36,8 @@ pub fn leaves_outcome_open(code: ErrorCode) -> bool {
     )
 }
 
-/// Whether the message, in any language, names MySQL's handler for COM_STMT commands. The same error from a partly run
-/// procedure names EXECUTE or DEALLOCATE PREPARE, and a statement that could have the handler's name.
+/// Whether an "unknown statement handler" message, in any language, is about a COM_STMT command. From a partly run
+/// procedure it names EXECUTE or DEALLOCATE, even if a statement there is called `mysql_stmt_precheck`.
 fn is_of_command(message: &[u8]) -> bool {
     let is_of_text = contains(message, b"EXECUTE") || contains(message, b"DEALLOCATE");
     contains(message, b"mysql_stmt_precheck") && !is_of_text
@@ -113,7 +113,7 @@ mod tests {
             false,
             UNKNOWN,
         ),
-        // Errors from inside a procedure never count, whatever its prepared statements are named.
+        // An error from inside a procedure never means "did not run", whatever its prepared statements are named.
         (
             1243,
             "Unknown prepared statement handler (s) given to EXECUTE",

@@ -29,7 +29,7 @@ pub struct OwnAccount<'a> {
 }
 
 impl<'a> OwnAccount<'a> {
-    /// For work on behalf of this session.
+    /// Access to the routers' own account, for work on behalf of this client session.
     #[must_use]
     pub fn of(worker: &'a Worker, state: &'a State) -> Self {
         let process = &state.process;
@@ -68,7 +68,7 @@ impl<'a> OwnAccount<'a> {
         Ok(self.run(self.session_in(keyspace)?, part).await?.0)
     }
 
-    /// Runs the part in this session. An error from the server becomes a `Failure`.
+    /// Runs one planned statement in the session `state`. An error from the server becomes a `Failure`.
     async fn run(self, mut state: State, part: &Part) -> Result<(Summary, Vec<u8>), Failure> {
         let replica_set = self.worker.catalog.set(part.set);
         let target = Target {

@@ -34,7 +34,7 @@ pub fn role_for(state: &State, request: &Request, declared: Role, at_primary: bo
         Role::Primary | Role::Rdonly => declared,
         Role::Replica | Role::Split if at_primary => Role::Primary,
         Role::Replica => Role::Replica,
-        // A statement about the previous statement must run on the same server.
+        // A statement that asks about the previous one, such as SHOW WARNINGS, must run on the same server.
         Role::Split
             if meant(state, request)
                 .1
@@ -122,7 +122,7 @@ pub async fn has_own_writes(
     };
     let endpoint = lease.place.endpoint();
     let wait = state.common.variables.read_wait(&worker.reads);
-    // The check would clear the previous statement's diagnostics, which this one reads. That one has already waited.
+    // Checking the replica would clear the warnings that this statement reads. The previous one has already waited.
     let goes_on = meant(state, request).1.intersects(Traits::ASKS_BACK)
         && state.is_counted_by(&lease.connection);
     if wait.is_zero() || goes_on || worker.applied.has(endpoint, written) {
@@ -161,7 +161,7 @@ async fn ask(connection: &mut Connection, written: &Written, wait: Duration) -> 
     Ok(matches!(value, Some(Some(value)) if value == b"0"))
 }
 
-/// Caches, for each replica, the last GTID of one source that it has applied, so earlier ones need no check.
+/// Caches the last GTID that each replica is known to have applied, so that earlier GTIDs need no check.
 #[derive(Debug, Default)]
 pub struct Applied {
     catalog: RefCell<BTreeMap<Endpoint, StatementCatalog>>,

@@ -120,7 +120,7 @@ impl Woken {
 enum Stop {
     Done,
     More,
-    /// A result has ended and more follow, and this client needs that boundary marked.
+    /// One result of a multi-result response has ended, and the client's connection must be told of the boundary.
     MoreResults,
     /// The server is waiting for the client's LOAD DATA LOCAL file.
     Upload,
@@ -488,14 +488,14 @@ pub async fn until(deadline: Option<Instant>) {
     }
 }
 
-/// Returns if the session was killed and its statement has not ended after a grace period. A statement that waits for
-/// semi-sync acknowledgements cannot be interrupted.
+/// Returns if the session was killed and its statement has not ended after a grace period. That happens when it waits
+/// for semi-sync acknowledgements, which cannot be interrupted.
 pub async fn ended(process: &Process) {
     process.ended().await;
     sleep(ENDING_GRACE).await;
 }
 
-/// Returns once the server at `place` has been replaced for `grace`. If it regains its role, the wait restarts.
+/// Returns once the server at `place` has been without its role (primary or replica) for all of `grace`.
 async fn replaced(worker: &Worker, place: &ServerPlace, grace: Duration) {
     let grace = if place.is_primary() {
         grace
@@ -512,7 +512,7 @@ async fn replaced(worker: &Worker, place: &ServerPlace, grace: Duration) {
     }
 }
 
-/// Waits until the server's replaced status equals `replaced`. Waits forever if topology updates have stopped.
+/// Waits until [`ServerPlace::is_replaced`] equals `replaced`. Waits forever if topology updates have stopped.
 async fn becomes(
     replaced: bool,
     worker: &Worker,

@@ -50,7 +50,7 @@ pub fn renamed(answer: &[u8], renames: &Renames, is_binary: bool) -> Result<Vec<
     Ok(out)
 }
 
-/// With DEPRECATE_EOF, rows end with an OK that starts like an EOF. No row here is long enough to start that way.
+/// With DEPRECATE_EOF, rows end with an OK packet whose first byte is 0xFE. Only a 16 MiB row could start so too.
 fn is_ok_of_rows(payload: &[u8]) -> bool {
     payload.first() == Some(&EOF_BYTE)
 }

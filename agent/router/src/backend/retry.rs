@@ -37,8 +37,8 @@ pub struct Retries {
 }
 
 impl Retries {
-    /// Records a lost attempt, and returns whether it is the second of its kind. A statement that crashes or hangs one
-    /// server could otherwise do so to all of them.
+    /// Records that an attempt lost or abandoned its server, and returns whether that has happened before. Unlimited
+    /// retries would let a statement that crashes or hangs one server do so to all.
     pub fn was_so_before(&mut self, has_ended: bool) -> bool {
         let before = if has_ended {
             &mut self.was_lost
@@ -153,7 +153,7 @@ pub async fn wait(
     outcome.and_then(|()| check_routing(worker, state, request))
 }
 
-/// Fails if the statement's SQL or target may be outdated: they were chosen when its command began.
+/// Fails if the keyspace's routing has changed since the command began, when its SQL and target were chosen.
 fn check_routing(worker: &Worker, state: &State, request: &Request) -> Result<(), RouterError> {
     let Some(account) = state.common.account_for_replan() else {
         return Ok(());

@@ -24,7 +24,7 @@ use crate::pool::place::ServerPlace;
 use crate::state::{Database, Role, State};
 use crate::users::Known;
 
-/// How many targets of plans a session caches the `Place` for.
+/// How many shard targets a session remembers the chosen server for.
 const AIMED_MAX: usize = 16;
 
 /// The result of choosing a server.
@@ -142,7 +142,7 @@ fn login_at(set: &ReplicaSetRoute, state: &State, user: Option<&Arc<Known>>) -> 
     }
 }
 
-/// The keyspace whose pool share a statement uses: the first that it names, or else that of its schema.
+/// The keyspace whose connection quota a statement uses: the first that it names, or else its default schema's.
 fn keyspace_of<'a>(
     snapshot: &RoutingSnapshot,
     request: &'a Request,
@@ -155,7 +155,7 @@ fn keyspace_of<'a>(
     all.find(|it| snapshot.keyspace(it).is_some())
 }
 
-/// Caches the `Place` for the session's next statements of this kind.
+/// Caches the chosen server for the session's next statements with the same target and tablet role.
 fn remember(state: &mut State, request: &Request, place: &Rc<ServerPlace>) {
     if place.kind.is_some() && state.replica.as_ref() != Some(place.endpoint()) {
         state.replica = Some(place.endpoint().clone());
@@ -193,7 +193,7 @@ fn held_set<'a>(state: &'a State, request: &Request) -> Option<&'a ReplicaSetNam
     is_needed.then_some(&lease.place.replica_set)
 }
 
-/// The cached `Place` of the session's earlier statements of this kind, if it is still valid.
+/// The server cached for the session's statements with this target and tablet role, if it is still valid.
 fn known_place(
     worker: &Worker,
     state: &State,
@@ -310,7 +310,7 @@ pub fn find_replica_set<'a>(
     set.map(|set| (set, schema)).ok_or(RouterError::NoKeyspace)
 }
 
-/// A statement without tables may go to any primary. Prefers a replica set whose primary is open.
+/// The replica set for a statement without tables, which may run anywhere. Prefers one with a usable primary.
 fn any_replica_set(snapshot: &RoutingSnapshot) -> Option<&ReplicaSetRoute> {
     snapshot
         .replica_sets
@@ -320,7 +320,7 @@ fn any_replica_set(snapshot: &RoutingSnapshot) -> Option<&ReplicaSetRoute> {
         .map(|set| &**set)
 }
 
-/// The shard for an unplanned statement, which names no table or needs only what all shards have.
+/// The shard for a statement that bypasses the planner: it names no table, or any shard can answer it.
 fn first_shard(keyspace: &KeyspaceRoute) -> Result<&ShardRoute, RouterError> {
     let shard = keyspace.shards.first();
     shard.ok_or_else(|| RouterError::UnknownDatabase(keyspace.name.to_string()))

@@ -44,7 +44,7 @@ pub fn survive_loss(
                     RouterError::TransactionLost { replica_set },
                 )
             };
-        // COMMIT and ROLLBACK clear the error. After AND CHAIN it stays: the client expects a new transaction.
+        // COMMIT and ROLLBACK end the "transaction lost" state. ROLLBACK AND CHAIN keeps it: a transaction is expected.
         if let None | Some(TransactionEnd::RollbackAndChain) = request.ends_transaction {
             state.broken = Some(broken);
         }
@@ -131,7 +131,7 @@ pub fn settle(
         state.common.lex.no_backslash_escapes =
             state.status.contains(ServerStatus::NO_BACKSLASH_ESCAPES);
         state.may_have_ended = false;
-        // After a lost transaction, only a query that starts with ROLLBACK is sent, so this clears the error.
+        // After a lost transaction, only a ROLLBACK is sent to a server, so a response ends that error state.
         if request.answer == Answer::Results {
             state.broken = None;
         }
@@ -197,8 +197,8 @@ fn pin(state: &mut State, request: &Request, summary: &Summary) {
         state.pins.state = true;
     }
     pin_locks(state, request, is_error);
-    // SET TRANSACTION stays pending through statements without tables, UNLOCK TABLES and DDL that fails early.
-    // Statements that consume it look the same, so they keep the pin needlessly.
+    // Keep the connection while a SET TRANSACTION may be pending. It outlasts statements without tables, UNLOCK TABLES
+    // and early DDL errors, which cannot be told from statements that use it up.
     let is_over = request.ends_transaction.is_some() && !is_error;
     state.pins.next_transaction = !state.is_in_transaction()
         && (request.traits.intersects(Traits::NEXT_TRANSACTION)
@@ -235,7 +235,7 @@ fn pin_locks(state: &mut State, request: &Request, is_error: bool) {
         state.pins.has_table_locks = !unlocks;
     }
     let is_counted = request.lock.as_ref().is_some_and(|change| {
-        // With `sql_select_limit = 0`, MySQL calls no function, not even in DO.
+        // With `sql_select_limit = 0`, MySQL evaluates no function, even in DO, so no GET_LOCK() has run.
         let limit = state.setting(b"sql_select_limit");
         let has_run = !is_error && limit.is_none_or(|it| it != b"0");
         state.pins.locks.note(change, has_run)

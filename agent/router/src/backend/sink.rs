@@ -19,7 +19,7 @@ pub enum Sink<'a> {
     Stream(&'a mut Feed),
 }
 
-/// A [`Sink`] without the borrow of the client's socket.
+/// Where a response goes (client, buffer or row stream): a [`Sink`] that does not yet borrow the client's socket.
 #[derive(Debug)]
 pub enum Goal<'a> {
     Client,

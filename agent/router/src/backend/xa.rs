@@ -22,7 +22,7 @@ impl Exchange<'_, '_> {
             && (self.state.pins.xa == Xa::None || !self.state.is_in_transaction())
     }
 
-    /// Checks that the server is writable. A primary with prepared transactions ends all sessions before that changes.
+    /// Checks that the server is writable. With prepared transactions, it ends all sessions before going read-only.
     pub(super) async fn check_open(&mut self) -> Result<(), Attempt> {
         let mut commands = std::mem::take(&mut self.connection.outstanding);
         let query = encode_query(IS_CLOSED.as_bytes(), self.connection.capabilities);

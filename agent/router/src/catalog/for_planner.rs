@@ -9,7 +9,7 @@ use vt_sql::ddl::NameCase;
 
 use super::StatementCatalog;
 
-/// Stands in for a temporary table's keys, which are not read: no plan needs them for a table in one shard.
+/// An empty key list for temporary tables. Their real keys are not read: plans for one shard need none.
 const NO_KEYS: &Keys = &Keys {
     unique: Vec::new(),
     is_referenced: false,

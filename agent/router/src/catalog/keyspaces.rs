@@ -28,7 +28,7 @@ impl StatementCatalog {
         Some(&self.own.as_ref()?.unusable_functions)
     }
 
-    /// The keyspace that caches the statement's plan, if the statement uses no other.
+    /// The keyspace in whose cache the statement's plan is kept. `None` if the statement uses several keyspaces.
     pub(super) fn only(&self) -> Option<&CachedKeyspace> {
         let first = self.own.as_ref().or(self.named.first())?;
         self.named

@@ -18,7 +18,7 @@ use vt_proto::routing::RoutingSnapshot;
 /// Below this many statements per second a thread reserves no ids ahead, so ids rise across routers, without gaps.
 const CALM_RATE: u64 = 200;
 const RATE_TIME: Duration = Duration::from_secs(1);
-/// The most ids that a thread reserves in advance from a table's automatic counter.
+/// The most ids that a thread reserves in advance for an AUTO_INCREMENT column that has no sequence table.
 const AHEAD_MAX: u64 = 10_000;
 
 pub fn lease(kind: SequenceKind) -> Duration {
@@ -48,15 +48,15 @@ pub struct Counter {
     rate: Cell<Option<Rate>>,
     /// The `cache` column of an explicit sequence's table.
     pub cache: Cell<Option<u64>>,
-    /// The routing state at which the counter was last checked against the stored rows.
+    /// The routing revision and history at which the counter was last checked against the ids in the table.
     pub checked: Cell<Option<(Revision, History)>>,
 }
 
 pub struct Block {
     pub numbers: Range<u64>,
-    /// The ids may go only to statements that asked by this time.
+    /// These reserved ids may be given only to statements that asked for ids by this time.
     pub until: Instant,
-    /// The sequence's history just before the ids were reserved.
+    /// The failovers and restores of the sequence's replica set, as counted just before the ids were reserved.
     pub history: History,
 }
 
@@ -82,8 +82,8 @@ impl Counters {
         Rc::clone(self.all.borrow_mut().entry(sequence.clone()).or_default())
     }
 
-    /// Resets a keyspace's counters if a workflow's switch has moved them to a table that lacks this thread's ids. They
-    /// are replaced, not cleared, because a response from the old table may still arrive.
+    /// Resets a keyspace's id counters if a workflow has moved their table, which then lacks this thread's reserved
+    /// ids. They are replaced, not cleared, because a response from the old table may still arrive.
     pub fn follow_home(&self, keyspace: &str, schema: &str) {
         let mut homes = self.homes.borrow_mut();
         let before = homes.insert(keyspace.to_owned(), schema.to_owned());
@@ -93,7 +93,7 @@ impl Counters {
         }
     }
 
-    /// Whether the sequence is known to be past `id`. If so, it also counts the statement for the rate.
+    /// Whether the sequence is known to be past `id`. If so, also counts the statement in the statements per second.
     pub fn is_past(&self, sequence: &Sequence, id: u64) -> bool {
         let (all, now) = (self.all.borrow(), Instant::now());
         let counter = all.get(sequence).filter(|it| it.is_past(id, now));
@@ -124,7 +124,7 @@ impl Counter {
         self.waiting.get()
     }
 
-    /// How many ids to reserve in advance, if each statement needs `count`. Few should be left when the lease ends.
+    /// How many ids to reserve in advance, if each statement needs `count`. Few should be left when they expire.
     pub fn ahead(&self, kind: SequenceKind, count: u64) -> u64 {
         let rate = self.rate.get().map_or(0, |it| it.current.max(it.previous));
         let in_half_a_lease = rate * lease(kind).as_millis() as u64 / 2_000;
@@ -175,7 +175,7 @@ impl Counter {
 pub struct History {
     /// Changes with each new primary of the sequence's replica set.
     pub epochs: u64,
-    /// Zero until the sequence's replica set is restored. Then any set's restore changes it, as rows may come back.
+    /// Zero until the sequence's replica set is restored. After that, a restore of any replica set changes it.
     pub restores: u64,
 }
 

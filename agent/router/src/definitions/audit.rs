@@ -77,7 +77,7 @@ impl Inspector<'_> {
                     self.are_placed(facts, vindex, entry.primary() == Some(vindex), false)
                         .await?
                 }
-                // Only for an owned lookup: a row may lack an entry if it has NULL, or if the owner's row was deleted.
+                // Check only owned lookups: in others, a NULL or a deleted owner row may explain a missing entry.
                 Proof::LookedUp(vindex)
                     if is_readable(vindex) && vindex.is_owned && vindex.columns.len() == 1 =>
                 {
@@ -162,7 +162,7 @@ impl Inspector<'_> {
         Ok(true)
     }
 
-    /// Looks for an id in two shards. Shards that use their own AUTO_INCREMENT start alike and stay close together.
+    /// Looks for an id that occurs in two shards. That is likely if each shard uses its own AUTO_INCREMENT counter.
     async fn doubled_id(
         &self,
         facts: &TableFacts,

@@ -1,4 +1,4 @@
-//! Reads the metadata and the rows that the checks need, whatever the session's user may see.
+//! Reads the metadata and rows needed to check DDL and vschemas, regardless of the session user's privileges.
 
 use std::collections::BTreeSet;
 
@@ -93,7 +93,7 @@ impl<'a> Inspector<'a> {
         vschema: &CompiledKeyspace,
     ) -> Result<CompiledKeyspace, Failure> {
         let mut vschema = vschema.clone();
-        // With one shard and no lookups, no row can be hidden, and the checks need no server.
+        // With one shard and no lookup vindexes, no query can miss a row, so no server needs to be asked.
         if self.has_several_shards()
             || vschema
                 .tables()
@@ -235,7 +235,7 @@ impl<'a> Inspector<'a> {
         ))
     }
 
-    /// Removes the shards that have already run the statement from `order`. They would add its unnamed keys again.
+    /// Removes from `order` the shards that have already run the ALTER, which would add its unnamed keys twice.
     pub async fn skip_finished_shards(
         &self,
         changes: &Changes,

@@ -57,7 +57,7 @@ impl Inspector<'_> {
                         Proof::sample_query(vindex, facts, &shard.schema, order),
                     )
                     .await?;
-                // Queries never find a row by NULL, so such rows are skipped for a secondary vindex.
+                // Queries never find a row by NULL, so rows with NULL are skipped for a secondary vindex.
                 let mut keyed = rows
                     .iter()
                     .filter(|it| is_primary || it.iter().all(Option::is_some));
@@ -95,7 +95,7 @@ impl Inspector<'_> {
         Ok(true)
     }
 
-    /// Whether the lookup is complete: an owned one needs exactly the table's values, a shared one at least as many.
+    /// Whether a lookup table is complete: exactly this table's values if it owns the lookup, else at least as many.
     async fn are_looked_up(
         &self,
         facts: &TableFacts,
@@ -185,7 +185,7 @@ impl Inspector<'_> {
         Ok(false)
     }
 
-    /// The sums of [`Proof::count_query`] over these shards of its keyspace.
+    /// The row count and checksum of `table` from [`Proof::count_query`], summed over these shards.
     async fn count(
         &self,
         shards: &[Shard],

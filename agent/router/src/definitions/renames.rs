@@ -9,7 +9,7 @@ use vt_vschema::{CompiledKeyspace, CompiledTable};
 use super::{Inspector, refusal};
 use crate::backend::Failure;
 
-/// The ALTER VSCHEMA statements to run around the DDL, ordered so that no write can ever hide a row.
+/// The ALTER VSCHEMA statements to run before and after RENAME TABLE, so that no write goes to a wrong shard.
 #[derive(Debug, Default)]
 pub struct Renaming {
     pub before: Vec<String>,
@@ -45,7 +45,7 @@ impl Inspector<'_> {
                     // The new vschema entry would also apply to a table that currently has the name.
                     let present = self.facts(to).await?;
                     if !present.columns.is_empty() && changes.renames.iter().all(|it| it.0 != *to) {
-                        // The server refuses the whole statement.
+                        // The new name is taken, so MySQL will refuse the whole RENAME.
                         return Ok(Renaming::default());
                     } else if !present.filled_shards.is_empty() && self.has_several_shards() {
                         return Err(refusal(format!(
@@ -60,7 +60,7 @@ impl Inspector<'_> {
                         .undo
                         .push(format!("ALTER VSCHEMA DROP TABLE {new}"));
                 }
-                // An earlier attempt has copied the entry.
+                // An earlier attempt at this RENAME has already copied the vschema entry.
                 Some(_) if passes_lookups && names(own) == names(taken) => {}
                 Some(_) if passes_lookups => {
                     return Err(refusal(format!(

@@ -59,7 +59,7 @@ impl Inspector<'_> {
         Ok(!self.catalog_at(shard, sql).await?.is_empty())
     }
 
-    /// Whether the table meets the conditions of `divergence` in any shard.
+    /// Whether, in any shard, the ALTER that `divergence` describes would give replicas other values than the primary.
     pub async fn would_diverge(&self, divergence: &Divergence) -> Result<bool, Failure> {
         'shards: for shard in self.keyspace().shards {
             for query in divergence.table_queries(&shard.schema) {
@@ -85,7 +85,7 @@ impl Inspector<'_> {
         vschema: &CompiledKeyspace,
         deadline: Instant,
     ) -> Result<Vec<String>, Failure> {
-        // The agents refuse such DDL too, but only in the shards that have rows.
+        // Refuse DDL that makes replicas diverge. Agents do too, but only in the shards that have rows.
         for divergence in Divergence::find(sql, &LexOptions::default()) {
             if divergence.session_query().is_none() && self.would_diverge(&divergence).await? {
                 return Err(refusal(divergence.refusal()));

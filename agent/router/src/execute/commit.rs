@@ -53,7 +53,7 @@ impl Executor<'_> {
             started,
         );
         let (summary, is_committed) = result?;
-        // Skip the cleanup if the client may ask for errors or warnings, which further statements would overwrite.
+        // Delete unused lookup rows, unless there are errors or warnings, which further statements would overwrite.
         if is_committed && summary.error.is_none() && summary.warnings == 0 {
             self.delete_leftovers().await;
         }
@@ -107,7 +107,7 @@ impl Executor<'_> {
         }
     }
 
-    /// Runs a client's savepoint statement at all participants, and returns its answer.
+    /// Runs a client's savepoint statement on every replica set of the transaction, and returns its response.
     pub async fn savepoint(
         &mut self,
         request: &mut Request,

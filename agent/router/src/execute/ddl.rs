@@ -51,7 +51,7 @@ pub struct Ddl {
 /// The response of the first shard that had not yet applied the DDL.
 struct Defined {
     answer: Vec<u8>,
-    /// That shard's warnings, and the affected rows of all shards. `None` if it failed and no shard has changed.
+    /// The answering shard's warnings, and all shards' affected rows. `None` if the DDL failed and changed nothing.
     changes: Option<Changes>,
 }
 
@@ -215,7 +215,7 @@ impl DdlRun<'_, '_> {
         if !ddl.has_rows {
             self.executor.worker.catalog.forget(&ddl.keyspace);
         }
-        // DDL on temporary tables does not commit, and is not announced.
+        // DDL on temporary tables does not commit, and other routers need not be told of it.
         if ddl.commits && !ddl.has_rows {
             announce_ddl(self.executor.shared).await;
         }

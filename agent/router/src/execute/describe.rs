@@ -72,7 +72,7 @@ impl Describer<'_, '_> {
         }
     }
 
-    /// Plans a client's text, and notes the origins of its columns for the answer.
+    /// Plans a client's SQL, and records the original column definitions to use in its result.
     pub(super) async fn plan_with_origins(
         &mut self,
         catalog: &mut StatementCatalog,

@@ -57,7 +57,7 @@ impl Context {
         Ok(())
     }
 
-    /// Passes the statement's limits on scatters and fetched bytes to the planner.
+    /// Tells the planner whether the statement may use all shards, and how many bytes it may move between servers.
     pub(super) fn limit_plan(
         &self,
         worker: &Worker,
@@ -109,7 +109,7 @@ impl Context {
     }
 }
 
-/// Whether a query with these traits has limits of its own.
+/// Whether the query has its own limits, from a `/*vt+ .. */` directive or the session's query timeout.
 pub fn has_limits(state: &State, traits: Traits) -> bool {
     traits.intersects(Traits::DIRECTIVES) || state.common.variables.query_timeout_ms.is_some()
 }

@@ -138,7 +138,7 @@ impl Upload {
     async fn store(&mut self, executor: &mut Executor<'_>) -> Result<Changes, Failure> {
         let (mut total, mut rows_before) = (Changes::default(), 0);
         while !self.is_complete {
-            // The remaining bytes are an incomplete line. Each attempt to parse a long line reads twice as much.
+            // The buffer holds an incomplete line. Double it before parsing again, so long lines need few attempts.
             let wanted = BATCH_BYTES.max(2 * self.bytes.len());
             let limit = executor.shared.packet_length_max;
             if self.bytes.len() > limit {

@@ -87,7 +87,7 @@ impl ConsistentSnapshot<'_, '_> {
             && !self.executor.transaction.is_below_repeatable_read(self.executor.state)
     }
 
-    /// Begins the transaction on all replica sets. If no gates are needed, one without a primary joins on first use.
+    /// Begins the transaction on all replica sets. Unless their snapshots must match, skips those without a primary.
     async fn begin_everywhere(
         &mut self,
         catalog: &StatementCatalog,

@@ -19,7 +19,7 @@ use crate::transaction::parallel::fill;
 
 /// The first byte of a sort key. It occurs nowhere else in the key.
 const KEY_MARK: u8 = b'|';
-/// A page larger than this is sent to the client before its last row is known.
+/// Once a result page exceeds this many bytes, it is sent to the client without waiting for its last row.
 const HELD_BYTES_MAX: usize = 1 << 20;
 
 struct Merge<'a> {
@@ -48,13 +48,13 @@ pub(super) struct RowSender<'e, 'a> {
     pub executor: &'e mut Executor<'a>,
     /// The statement is a prepared one.
     pub is_binary: bool,
-    /// Of the answer's first packet.
+    /// The sequence id of the response's first packet.
     pub sequence: u8,
 }
 
 impl RowSender<'_, '_> {
-    /// Sends the client the rows of all parts, `rows_max` at most unless `order` has a page. None: nothing was sent, because of
-    /// [`Merged::has_zero_date`].
+    /// Sends the rows of all `parts` to the client: the page in `order`, or else at most `rows_max`. `None`: nothing
+    /// was sent, because a sort key has a zero date, and the query must be planned without merging.
     pub(super) async fn send_rows(
         &mut self,
         (parts, order): (&[Part], Option<&Merged>),

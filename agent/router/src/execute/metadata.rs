@@ -27,7 +27,7 @@ pub struct MetadataQuery {
 }
 
 impl MetadataQuery {
-    /// Puts a question about the keyspace as this shard takes it. None: the text asks for nothing of the kind.
+    /// Rewrites a SHOW, EXPLAIN or `information_schema` query for this shard. `None` for any other statement.
     pub(super) fn of(
         state: &State,
         catalog: &StatementCatalog,

@@ -40,7 +40,7 @@ impl Planned {
         Self::Rows(Plan::of(route))
     }
 
-    /// The parts whose responses go to the client. A multi-step write has none.
+    /// The per-server statements whose responses go to the client. A multi-step write has none.
     #[must_use]
     pub fn parts(&self) -> &[Part] {
         match self {
@@ -305,7 +305,7 @@ impl Executor<'_> {
         }
     }
 
-    /// Adds what the planner needs besides the keyspaces that the statement names.
+    /// Adds session settings, a memory budget and indirectly used keyspaces to the planner's catalog.
     pub(super) fn complete(&self, catalog: &mut StatementCatalog) {
         self.worker
             .catalog
@@ -351,7 +351,7 @@ impl Executor<'_> {
         }
     }
 
-    /// If neither the router nor a server can parse a query, the mistake is the client's, who then gets the server's error.
+    /// If neither the router nor MySQL can parse a query, replaces the router's error with MySQL's syntax error.
     pub async fn explain_refusal(
         &mut self,
         error: RouterError,

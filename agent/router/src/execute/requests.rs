@@ -33,7 +33,7 @@ pub struct ServerStatement {
 impl Executor<'_> {
     pub(super) fn target_of(&self, part: &Part) -> Result<Target, RouterError> {
         let mut target = self.worker.catalog.home(part.set, &part.schema)?;
-        // Plans name tables with their schemas. The statements of a session that targets shards do not.
+        // Planned SQL qualifies its tables. In a session that targets shards it does not, so select the schema.
         if matches!(self.state.common.database, Some(Database::Shard { .. })) {
             target.schema = part.schema.as_str().into();
         }

@@ -1,5 +1,5 @@
 //! Reserves ids from sequences, and raises sequences above the ids that clients supply. Each change commits separately,
-//! whatever happens to the client's statement. So ids have gaps, and none is generated twice.
+//! whatever happens to the client's statement. So ids may have gaps, but none is generated twice.
 
 mod automatic;
 mod explicit;
@@ -16,10 +16,10 @@ use crate::backend::{Failure, Worker};
 use crate::catalog::sequences::{Block, Counter, History, lease};
 use crate::error::RouterError;
 
-/// After waiting this long for another session's request, a session queries the server itself.
+/// After waiting this long for another session to reserve ids, a session queries the sequence itself.
 const TURN_TIME_MAX: Duration = Duration::from_secs(1);
 
-/// The sequences and counters, as one session uses them.
+/// One session's access to sequence tables and AUTO_INCREMENT counters.
 pub(super) struct Sequences<'e, 'a> {
     worker: &'a Worker,
     /// Plans the statements on explicit sequences, which run with the user's account.
@@ -76,8 +76,8 @@ impl<'e, 'a> Sequences<'e, 'a> {
         }
     }
 
-    /// Raises a sequence that may be behind its rows. A restore can cause that; for a table's own counter, so can `vtctl schema apply` and
-    /// a router of an older version.
+    /// Raises a sequence that may be below the ids in its table. A restore can cause that. For an AUTO_INCREMENT
+    /// counter, so can `vtctl schema apply` or a router of an older version.
     async fn check_sequence(
         &mut self,
         sequence: &Sequence,
@@ -112,7 +112,7 @@ impl<'e, 'a> Sequences<'e, 'a> {
         Ok(())
     }
 
-    /// Raises the sequence above `id`. If it is explicit, other routers may use lower ids until their lease ends.
+    /// Raises the sequence above `id`. With a sequence table, other routers may briefly use lower, reserved ids.
     pub(super) async fn raise_above(
         &mut self,
         sequence: &Sequence,
@@ -165,15 +165,15 @@ impl<'e, 'a> Sequences<'e, 'a> {
         Ok(())
     }
 
-    /// Raises a name's counter after another table was renamed to it, since it may be behind that table's rows.
+    /// Raises a table's id counter after another table was renamed to its name, since those rows may have higher ids.
     pub(super) async fn follow_renamed(&self, sequence: &Sequence) -> Result<(), Failure> {
         self.counter_row(sequence)?.follow_rows(true).await?;
         self.worker.catalog.sequences.of(sequence).forget();
         Ok(())
     }
 
-    /// After ALTER TABLE .. AUTO_INCREMENT. The counter is lowered only if it is idle and far ahead: the ids just above the stored ones may
-    /// belong to statements that are still running.
+    /// Updates the id counter after ALTER TABLE .. AUTO_INCREMENT. It is lowered only if it is idle and far ahead,
+    /// because ids just above the stored ones may belong to statements that are still running.
     pub(super) async fn follow_altered(&mut self, sequence: &Sequence) -> Result<(), Failure> {
         let row = self.counter_row(sequence)?;
         let stored = row.next_in_shards(true).await?;

@@ -28,7 +28,7 @@ use crate::state::State;
 use crate::transaction::parallel::fill;
 
 const WIDE_CHARSETS: [&[u8]; 3] = [b"ucs2", b"utf16", b"utf32"];
-/// A side connection could queue behind an ALTER that waits for this session: a deadlock that MySQL cannot see.
+/// A short lock timeout: a session's extra connection could wait for an ALTER that waits for the same session.
 const SHORT_LOCK_WAIT: &[u8] = b"SET_VAR(lock_wait_timeout = 1)";
 
 impl Servers for Executor<'_> {
@@ -402,7 +402,7 @@ impl Executor<'_> {
         self.note_step(kind, &sent, rows, started.elapsed());
     }
 
-    /// Records a step. Does nothing outside VEXPLAIN QUERIES.
+    /// Records a statement sent to a server, for the output of VEXPLAIN QUERIES. Otherwise does nothing.
     pub(super) fn note_step(
         &mut self,
         kind: &'static str,

@@ -13,7 +13,7 @@ use crate::backend::sink::{KEPT_LENGTH_MAX, write_within};
 use crate::catalog::StatementCatalog;
 use crate::transaction::parallel::fill;
 
-/// The outcome of a query whose result is correct only if it fills its page.
+/// The outcome of a LIMIT query that joins only a table's first rows, and so is correct only if it fills the LIMIT.
 enum Attempt {
     /// The page was sent. Holds the sequence id for the packet that ends it.
     Sent(Diagnostics, u8),
@@ -72,8 +72,8 @@ impl Executor<'_> {
 }
 
 impl RowSender<'_, '_> {
-    /// Runs a plan whose page may be too short, and replans until it is full. Returns the reply if one was sent;
-    /// otherwise `plan` is now a plan whose result is always correct.
+    /// Runs a plan that joins only a table's first rows, and replans while it yields fewer rows than the LIMIT. Returns
+    /// the reply if one was sent; otherwise `plan` is now a plan whose result is always correct.
     pub(super) async fn try_first_rows(
         &mut self,
         (catalog, sql): (&mut StatementCatalog, &[u8]),

@@ -73,7 +73,7 @@ impl Executor<'_> {
                 .key(&String::from_utf8_lossy(name))
                 .into_bytes()
         };
-        // A server may return these names in lower case: in rows that are summed, or as the parents of foreign keys.
+        // MySQL may return these table names in lower case: in maintenance results, or as parents of foreign keys.
         let mut listed = home
             .vschema
             .tables()

@@ -12,7 +12,7 @@ use crate::backend::Failure;
 use crate::catalog::StatementCatalog;
 use crate::transaction::parallel::fill;
 
-/// The most steps that are listed.
+/// The most statements that VEXPLAIN QUERIES lists.
 pub(super) const STEPS_MAX: usize = 1_000;
 
 #[derive(Default)]
@@ -48,7 +48,7 @@ impl Explainer<'_, '_> {
         plan
     }
 
-    /// Runs a query and returns its steps. The result rows are counted and discarded.
+    /// Runs a query and returns the statements that it sent to servers. Result rows are counted and discarded.
     pub async fn run_for_steps(
         &mut self,
         catalog: &mut StatementCatalog,

@@ -47,7 +47,7 @@ impl Executor<'_> {
         let now = format!("{}.{:06}", now.as_secs(), now.subsec_micros());
         let before = Rc::clone(&self.state.common.settings);
         Rc::make_mut(&mut self.state.common.settings).insert(CLOCK.to_vec(), now.into_bytes());
-        // A pinned connection receives new settings only when its `Place` is resolved again.
+        // Drop the cached server choice: only then does a pinned connection receive the new settings.
         self.state.forget_places();
         let done = write(self).await;
         self.state.common.settings = before;
@@ -86,7 +86,7 @@ impl Executor<'_> {
         }
     }
 
-    /// Finishes a write, after its own transaction has ended or within the client's open one.
+    /// Finishes a write: deletes unused lookup rows if it has committed, and sets the insert id to report.
     pub(super) async fn finish_write(
         &mut self,
         done: Result<Changes, Failure>,

@@ -55,7 +55,7 @@ pub fn watches_alter(worker: &Worker, state: &State, sql: &[u8]) -> bool {
     keyspace_for_online(worker, state, sql).is_some() || !divergences(state, sql).is_empty()
 }
 
-/// Whether a multi-statement text contains, or may contain, a statement for which `watches_alter` holds.
+/// Whether a multi-statement query may contain an ALTER that the router must run online or check first.
 pub fn watches_one_of(worker: &Worker, state: &State, sql: &[u8]) -> bool {
     statements_with_text(sql, &state.common.lex).any(|(it, text)| {
         match (&it.kind, source(&it, sql, &state.common.lex)) {
@@ -69,14 +69,14 @@ pub fn watches_one_of(worker: &Worker, state: &State, sql: &[u8]) -> bool {
                 true
             }
             (_, Some(Source::Text(inner))) => watches_alter(worker, state, &inner),
-            // PREPARE from a variable is refused here for all but administrators.
+            // The variable may hold an ALTER. Only administrators may PREPARE from one in such a query.
             (_, Some(Source::Variable(_))) => state.is_administrator(),
             _ => false,
         }
     })
 }
 
-/// Runs an ALTER TABLE as a workflow, if its keyspace or `@@ddl_strategy` asks for that, or checks it for the servers.
+/// Runs an ALTER TABLE as a workflow if its keyspace or `@@ddl_strategy` says so; else checks it is safe to replicate.
 pub struct OnlineAlter<'e, 'a> {
     pub executor: &'e mut Executor<'a>,
 }
@@ -238,7 +238,7 @@ impl OnlineAlter<'_, '_> {
         let sql = [b"SHOW CREATE TABLE ", &qualified(keyspace, table)[..]].concat();
         let row = if_table_exists(self.own_row(sql).await)?.flatten();
         let mut definition = row.and_then(|mut it| it.pop()?).unwrap_or_default();
-        // Results may be in UTF-16.
+        // Remove zero bytes, because the session's results may be in UTF-16.
         definition.retain(|it| *it != 0);
         Ok(definition.starts_with(b"CREATE TEMPORARY"))
     }

@@ -36,7 +36,7 @@ pub async fn warn_of_engine(executor: &mut Executor<'_>) {
     let mut diagnostics = Diagnostics::default();
     if executor.state.pins.diagnostics {
         let target = executor.transaction.last_target();
-        // The statement has run: a connection that breaks now only loses the server's warnings.
+        // The statement has already run, so ignore errors: a broken connection only loses the server's warnings.
         let rows = conditions(executor.worker, executor.state, target).await;
         let rows = rows.unwrap_or_default();
         let mut levels = rows.iter().filter_map(|row| row.first()?.as_deref());

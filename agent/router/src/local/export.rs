@@ -39,7 +39,7 @@ pub(super) async fn show_export(worker: &Worker, state: &State) -> Result<LocalR
     let (_, answer) = internal::run_once(worker.side(), &mut state, &mut request).await?;
     let counted = TextResult::parse(&answer, state.shared_capabilities());
     let mut row = counted.map_err(RouterError::from)?.rows.concat();
-    // Replicas apply the parts of a commit at their own pace.
+    // Each replica applies its part of a commit across replica sets at its own pace, so a dump may see only some.
     let sets = BTreeSet::from_iter(shards.iter().map(|it| &it.replica_set));
     let is_partial = sets.len() > 1 && matches!(role, Role::Replica | Role::Rdonly);
     row.push(Some(u8::from(is_partial).to_string().into_bytes()));

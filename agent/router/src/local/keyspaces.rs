@@ -31,7 +31,7 @@ const SCHEMA_EXISTS: u16 = 1007;
 /// MySQL's ER_DB_DROP_EXISTS.
 const SCHEMA_MISSING: u16 = 1008;
 
-/// Whether this is the refusal of CREATE or DROP DATABASE, which this module may answer instead.
+/// Whether `error` is the router's default refusal of CREATE or DROP DATABASE, which this module may override.
 pub fn is_of_database(error: &RouterError) -> bool {
     [REFUSED, RouterError::Unsupported(Unsupported::DropDatabase)].contains(error)
 }
@@ -39,7 +39,7 @@ pub fn is_of_database(error: &RouterError) -> bool {
 /// `Ok(None)` if done; `Ok(Some(error))` if there was nothing to do, as when the database already exists.
 type ChangeResult = Result<Option<RouterError>, RouterError>;
 
-/// `refusal` is the answer to the forms that the router does not serve.
+/// Answers CREATE or DROP DATABASE. Returns `refusal` for the forms that the router does not support.
 pub async fn answer(
     executor: &mut Executor<'_>,
     sql: &[u8],
@@ -47,7 +47,7 @@ pub async fn answer(
 ) -> Result<LocalReply, RouterError> {
     let (worker, shared, state) = (executor.worker, executor.shared, &mut *executor.state);
     let statement = classify(sql, &state.common.lex);
-    // Not within a transaction, which the statement would have to commit.
+    // Refuse it inside a transaction, which CREATE or DROP DATABASE would have to commit.
     let is_plain = statement.rest.is_none() && !state.is_in_transaction();
     let mut editor = KeyspaceEditor {
         worker,
@@ -213,7 +213,7 @@ impl KeyspaceEditor<'_> {
         })
     }
 
-    /// Runs a statement that would normally be refused on the keyspace's primary, using a connection without a schema.
+    /// Runs CREATE, ALTER or DROP DATABASE on the keyspace's primary, using a connection without a default schema.
     async fn at_home(&mut self, keyspace: &str, sql: &[u8]) -> Result<(), RouterError> {
         const STAND_IN: &[u8] = b"DO 0";
         let mut state = self.state.fork();

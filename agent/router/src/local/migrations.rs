@@ -28,9 +28,9 @@ use crate::execute::{Executor, warning};
 use crate::state::State;
 use crate::users::Needs;
 
-/// Longer than primaries and routers may take to check a statement.
+/// The timeout for the leader's answer. It is longer than primaries and routers may take to check an ALTER.
 const ANSWER_TIME_MAX: Duration = Duration::from_secs(180);
-/// How long to wait for the primaries' first reports after a switch.
+/// How long to wait for the primaries' first reports after a workflow has switched to the new table.
 const REPORT_WAIT_MAX: Duration = Duration::from_secs(2);
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// The session stops waiting after this many unanswered status requests in a row. The workflow continues.
@@ -130,7 +130,7 @@ fn stopped(error: &str) -> RouterError {
     }
 }
 
-/// The online schema changes of a session, at the leading coordinator.
+/// A session's requests to the leading coordinator about online schema changes.
 #[derive(Clone, Copy)]
 pub(super) struct Migrations<'a> {
     worker: &'a Worker,
@@ -267,7 +267,7 @@ impl<'a> Migrations<'a> {
                 ));
             }
             if record.switched {
-                // The next statement could change the table so that it cannot be compared.
+                // Wait until the old and new table are compared: the client's next statement could prevent that.
                 let since = *switched_at.get_or_insert_with(Instant::now);
                 if failure.is_none() && is_being_verified(&view, since.elapsed()) {
                     continue;
@@ -281,7 +281,7 @@ impl<'a> Migrations<'a> {
                 failure.get_or_insert_with(|| stopped(&record.error));
             }
             if failure.is_some() && view.state() != WorkflowState::Cancelling {
-                // Cancelling is refused during a switch. If the switch fails, the loop requests it again.
+                // Cancelling is refused while the workflow switches tables. If that fails, this loop cancels again.
                 let _ = self.change_workflow(id, Action::Cancel, false).await;
             }
         }

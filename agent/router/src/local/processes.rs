@@ -79,7 +79,7 @@ impl Processes<'_> {
             link,
         };
         let told = self.ask_others(What::End(end)).await;
-        // Only that router was asked, so `holder` also tells whether the kill reached the session.
+        // Only the session's router was asked, so its answer also tells whether the KILL reached the session.
         other_routers::holder(id, &told.map_err(unsure)?).map(|_| ())
     }
 

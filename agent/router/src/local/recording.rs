@@ -1,4 +1,4 @@
-//! A session's part in `vtctl queries record`: it hands its transactions to the recorders, or reads a recorder.
+//! A session's part in `vtctl queries record`: it passes on its transactions, or reads the recorded ones.
 
 use vt_planner::vitess::Rows;
 use vt_wire::command::Command;

@@ -1,4 +1,4 @@
-//! SHOW GRANTS, and `SELECT CURRENT_USER()` and its kin alone: a server would name the account of the router.
+//! SHOW GRANTS, and a bare `SELECT CURRENT_USER()` or `SELECT USER()`. A server would name the router's account.
 
 use vt_wire::result_set::Column;
 

@@ -27,7 +27,7 @@ use crate::users::Known;
 
 type Cells = Vec<Option<Vec<u8>>>;
 
-/// Answers such a statement, or an ALTER TABLE that runs as a workflow. None: it is another one.
+/// Answers a Vitess statement, or an ALTER TABLE that runs as a workflow. `None` for any other statement.
 pub async fn answer_command(
     executor: &mut Executor<'_>,
     recording: &mut Recording,

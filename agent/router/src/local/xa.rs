@@ -33,7 +33,7 @@ impl XaStatement {
         })
     }
 
-    /// Returns the packets of its answer. None: it may go to its server like any other statement.
+    /// Checks or runs the XA statement. Returns the response, or `None` if it can be forwarded to its server as usual.
     pub async fn run(
         self,
         executor: &mut Executor<'_>,
@@ -61,7 +61,7 @@ impl XaStatement {
             Some(key) if self.traits.contains(Traits::XA) => {
                 return start(executor, &key, request, kind).await.map(Some);
             }
-            // It would have no owner, so every writer could end it.
+            // Without a readable XID no owner can be recorded, and any writer could end the transaction.
             None if self.traits.contains(Traits::XA) && !state.is_administrator() => {
                 let sql = request.sql(state.common.capabilities).unwrap_or_default();
                 executor.check_syntax(sql).await?;
@@ -69,7 +69,7 @@ impl XaStatement {
             }
             _ if !ends => true,
             Some(key) => prepared.of_others(vec![key]).await?.is_empty(),
-            // A server only parses the statement, for its syntax error. It might read an XID that the router cannot.
+            // Only check the syntax, never run it: MySQL might accept an XID that the router cannot read.
             None => {
                 let sql = request.sql(state.common.capabilities).unwrap_or_default();
                 executor.check_syntax(sql).await?;
@@ -86,7 +86,7 @@ fn is_open(state: &State) -> bool {
     state.pins.xa == Xa::Open && state.is_in_transaction()
 }
 
-/// Holds the server's answer back until the transaction has its owner.
+/// Runs XA START, and records the user as the transaction's owner before returning the response.
 async fn start(
     executor: &mut Executor<'_>,
     key: &Key,
@@ -176,7 +176,7 @@ impl PreparedTransactions<'_> {
     ) -> Result<Vec<u8>, Failure> {
         let mut state = self.state.fork();
         (state.user, state.common.account) = (String::new(), None);
-        // The numbers in the rows are read here, and these character sets have other digits than ASCII.
+        // The router parses numbers from the rows, and these character sets do not encode digits as ASCII.
         let is_wide = |it: &Vec<u8>| {
             let name = it.to_ascii_lowercase();
             ["ucs2", "utf16", "utf32"]
@@ -221,7 +221,7 @@ async fn record_owner(worker: &Worker, state: &mut State, key: &Key) -> Result<(
 
     let insert = key.insert_owner(&state.user, state.database_name(), rand::random());
     match internal::run_here(worker, state, insert.as_bytes()).await {
-        // It cannot insert, and has nothing to lose.
+        // A read-only transaction cannot insert an owner row, and has no writes to protect.
         Err(error) if error.code() == settle::READ_ONLY_TRANSACTION => Ok(()),
         done => if_table_exists(done.map_err(Failure::from)).map(drop),
     }

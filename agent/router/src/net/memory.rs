@@ -11,7 +11,7 @@ pub const FREE: usize = 64 << 10;
 #[derive(Debug)]
 pub struct Budget {
     limit: usize,
-    /// The total that all shares hold.
+    /// The bytes that all sessions together have charged to the budget.
     used: AtomicUsize,
 }
 
@@ -36,7 +36,7 @@ impl Budget {
         self.limit
     }
 
-    /// A share that holds nothing yet.
+    /// Creates a session's share of the memory budget, with no bytes charged yet.
     #[must_use]
     pub fn share(self: &Arc<Self>) -> Share {
         Share {

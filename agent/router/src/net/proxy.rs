@@ -82,7 +82,7 @@ pub async fn read_header(channel: &mut Channel) -> Result<Option<SocketAddr>, No
                 channel.consume(header.length);
                 return Ok(header.client);
             }
-            // Clients wait for the greeting, so no TLS handshake can follow yet.
+            // Reading past the header is safe: a client sends nothing, not even TLS, before the server's greeting.
             if !matches!(channel.fill_at_most(LENGTH_MAX).await, Ok(1..)) {
                 return Err(NoHeader::Gone);
             }

@@ -58,8 +58,8 @@ impl fmt::Debug for ServerTls {
     }
 }
 
-/// Whether a connection stays on one host: one to a local address has that address as its source. On a host with
-/// several addresses this may wrongly be false, which only causes needless encryption.
+/// Whether a connection stays on this host: its peer is loopback or equals its source address. On a host with several
+/// addresses this may wrongly be false, which only causes needless encryption.
 #[must_use]
 pub fn stays_on_host(own: IpAddr, peer: IpAddr) -> bool {
     peer.is_loopback() || own == peer

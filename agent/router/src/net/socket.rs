@@ -38,7 +38,7 @@ pub fn lend_buffer() -> Vec<u8> {
         .unwrap_or_else(|| Vec::with_capacity(BUFFER_LENGTH))
 }
 
-/// Gives a buffer back to the thread; one that is too small or grew large is freed.
+/// Returns a buffer to the thread's pool, or frees it if it is too small or has grown large.
 pub fn give_back(mut buffer: Vec<u8>) {
     if buffer.capacity() < BUFFER_LENGTH || buffer.capacity() > BUFFER_LENGTH_LARGE {
         return;

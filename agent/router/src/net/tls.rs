@@ -107,8 +107,8 @@ fn is_readable(certificate: &CertificateDer<'_>) -> bool {
     ParsedCertificate::try_from(certificate).is_ok()
 }
 
-/// Requests a client certificate, but accepts any or none; [`check`] verifies it later. That refuses unparsable
-/// certificates, so it does not matter whether the client has the key of such a one.
+/// Requests a client certificate, but accepts any or none; [`check`] verifies it later. As `check` refuses unparsable
+/// certificates, the handshake need not prove that the client has their key.
 #[derive(Debug)]
 struct Asking(Arc<dyn ClientCertVerifier>);
 

@@ -29,7 +29,7 @@ const LONG: Duration = Duration::from_secs(1);
 const ROWS_MAX: usize = 200;
 const WAITING_MAX: usize = 2_000;
 
-/// Two earlier samples of counters. Everything since the older one counts as recent, however often it is polled.
+/// Two earlier samples of some counters. Rates are measured from the older one, however often they are read.
 struct Window<T> {
     older: (Instant, T),
     newer: (Instant, T),

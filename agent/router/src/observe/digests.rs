@@ -16,7 +16,7 @@ const DIGESTS_MAX: usize = 2_000;
 const TEXT_LENGTH_MAX: usize = 1_024;
 /// A key buffer larger than this is freed. Otherwise each thread would keep the memory of its longest statement.
 const KEY_BYTES_KEPT: usize = 256 << 10;
-/// So many bytes of advice are kept.
+/// The most bytes of a digest's advice text that are kept.
 const ADVICE_LENGTH_MAX: usize = 256;
 /// Latency histogram buckets: four per doubling of the microseconds, up to 15 minutes.
 const BUCKETS: usize = 120;
@@ -71,12 +71,12 @@ pub struct Figures {
     pub affected_rows: u64,
     pub total: Duration,
     pub longest: Duration,
-    /// The total of shards queried beyond each statement's first, so that single-shard statements add nothing.
+    /// The sum of (shards queried - 1) over all executions, so single-shard statements add nothing.
     pub further_shards: u64,
     /// How many statements queried more than one shard.
     pub multi_shard_count: u64,
     pub rows_shipped: u64,
-    /// The latest advice for this digest, or empty.
+    /// The latest advice on how this statement could avoid querying all shards, or empty.
     pub advice: String,
     /// When `advice` was recorded.
     advised: Option<Instant>,
@@ -236,7 +236,7 @@ impl ThreadDigests {
         }
     }
 
-    /// Adds a statement's shard cost, besides [`Self::record`]. A statement without this call counts as one shard.
+    /// Adds the shards and transferred rows of a statement. Without this call it counts as using one shard.
     pub fn record_cost(&self, id: DigestId, cost: Cost<'_>) {
         // `OTHERS` mixes all users' statements: advice would fit few of them, and could reveal table names.
         let advice = cost.advice.filter(|_| id != OTHERS);
@@ -442,7 +442,7 @@ mod tests {
     }
 
     #[test]
-    fn advice_is_truncated_and_since_leaves_out_earlier_costs() {
+    fn advice_is_truncated_and_the_difference_of_two_samples_omits_earlier_costs() {
         let mut figures = Figures::default();
         let long = "€".repeat(ADVICE_LENGTH_MAX);
         figures.record_cost(cost(8, 5, Some(long.as_str())));

@@ -69,7 +69,7 @@ pub fn answer(list: &Processlist, question: &AgentRequest) -> AgentAnswer {
         Some(What::DeadlockVictim(victim)) => told(list.find(victim.session), may_see, |process| {
             process.choose_as_victim(Duration::from_millis(victim.time_ms));
         }),
-        // These are not about sessions.
+        // Other requests are not about sessions, and get an empty answer.
         _ => AgentAnswer::default(),
     }
 }
@@ -93,8 +93,8 @@ fn told(
     }
 }
 
-/// Finds the router that has the session, and returns the leader's link number for it. Session ids start at random, so
-/// two routers can have the same one.
+/// Finds the router that has session `id`, and returns the number of its connection to the leader. Session ids start at
+/// random, so two routers can have the same id.
 pub fn holder(id: u64, answers: &AgentAnswers) -> Result<u64, RouterError> {
     let of = |fate: SessionFate| {
         let answers = answers.answers.iter();

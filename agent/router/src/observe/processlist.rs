@@ -54,7 +54,7 @@ pub struct Process {
     expired: Mutex<Option<(u64, &'static str)>>,
     /// Whether the statement was chosen as a deadlock victim, and whether the client has been told.
     deadlock: AtomicU8,
-    /// The number of the session's newest [`Slot`].
+    /// The number given to the session's newest additional server connection ([`Slot`]).
     slots: AtomicU32,
     activity: Mutex<Activity>,
 }
@@ -282,7 +282,7 @@ impl Process {
         self.waker.wake();
     }
 
-    /// Interrupts the statement to end a deadlock, unless it has run for less than `time` and so is a newer one.
+    /// Interrupts the statement to end a deadlock. One that has run for less than `time` began later, and is spared.
     pub fn choose_as_victim(&self, time: Duration) {
         // Under the lock, so that no other statement begins in between.
         let activity = self.lock();
@@ -329,7 +329,7 @@ impl Process {
     /// command, a routing change. Only the session's own task may wait, though in several places at once.
     pub fn until(&self, mut holds: impl FnMut() -> bool) -> impl Future<Output = ()> {
         std::future::poll_fn(move |context| {
-            // Registered first, so that no change in between is missed.
+            // Register the waker before checking the condition, so that no change in between is missed.
             self.waker.register(context.waker());
             if holds() {
                 Poll::Ready(())
@@ -384,7 +384,7 @@ impl Process {
         activity.hold(kept_for, transaction_since);
     }
 
-    /// Updates what the session holds, between two commands.
+    /// Between two commands, updates why the session keeps its connection, and when its transaction began.
     pub fn hold(&self, kept_for: KeptFor, transaction_since: Option<Instant>) {
         self.lock().hold(kept_for, transaction_since);
     }

@@ -7,7 +7,7 @@ use std::{
 
 use tokio::sync::watch;
 
-/// With the watchdog's 20 s, a thread that is stuck for 25 s restarts the agent.
+/// A thread is stuck if it has not answered for this long. systemd restarts the agent 20 s later.
 const RECENT: Duration = Duration::from_secs(5);
 
 /// Liveness checks that the threads answer on request. A timer per thread would slow down every statement.

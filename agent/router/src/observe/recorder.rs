@@ -49,7 +49,7 @@ pub struct Recorders {
     entries: Mutex<Vec<Entry>>,
 }
 
-/// Records until it is dropped.
+/// A recording of a keyspace's transactions, which runs until this value is dropped.
 #[derive(Debug)]
 pub struct Recorder {
     all: Arc<Recorders>,

@@ -77,7 +77,7 @@ impl Sampler {
     }
 }
 
-/// A random distance to the next sampled statement. A fixed one would always hit the same one in a repetitive workload.
+/// A random number of statements until the next sample. A fixed gap could always hit the same kind of statement.
 fn gap(one_of: NonZeroU32) -> u32 {
     rand::random_range(1..=one_of.get().saturating_mul(2) - 1)
 }
@@ -161,7 +161,7 @@ impl Named {
     /// Overwrites the client's trace context with `own`, which has the same length.
     pub fn replace(&self, wire: &mut [u8], own: &TraceParent) {
         let named = [self.in_comment, self.in_attribute].into_iter().flatten();
-        // An unsampled context was not checked closely, and may not be in a comment at all.
+        // Replace only sampled trace contexts: an unsampled one was not checked closely, and may not be in a comment.
         for (_, at) in named.filter(|(parent, _)| parent.is_sampled) {
             let place = &mut wire[at + VERSION_LENGTH..at + TRACEPARENT_LENGTH];
             place.copy_from_slice(&own.to_text()[VERSION_LENGTH..]);

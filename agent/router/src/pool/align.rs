@@ -22,7 +22,7 @@ const ALIGN_TIME_MAX: Duration = Duration::from_secs(3);
 /// The schema for a connection that should have none, since it cannot be unset. It has no user tables.
 const NEUTRAL_SCHEMA: &str = "information_schema";
 
-/// It has a LIMIT because it runs with the previous session's settings, whose `sql_select_limit` may be 0.
+/// The query for LAST_INSERT_ID(). It has a LIMIT because the previous session's `sql_select_limit` may be 0.
 const LAST_INSERT_ID: &[u8] = b"SELECT CAST(LAST_INSERT_ID() AS BINARY) LIMIT 1";
 
 /// The state that a session expects.
@@ -35,8 +35,8 @@ pub struct WantedState<'a> {
     /// The session's capabilities. Only multi-statement support can be switched on an open connection.
     pub capabilities: Capabilities,
     pub insert_id: &'a Rc<LastInsertId>,
-    /// The session holds the connection, so a reset would silently drop its transaction, locks and user variables. Such a connection
-    /// can have variables that the session lacks: a server also reports those of a SET_VAR hint or a trigger.
+    /// The session holds the connection, so a reset would silently drop its transaction, locks and user variables. It
+    /// may have variables that the session did not set: MySQL also reports those of a SET_VAR hint or trigger.
     pub is_held: bool,
 }
 
@@ -178,7 +178,7 @@ fn takes_several(capabilities: Capabilities) -> bool {
     capabilities.contains(Capabilities::MULTI_STATEMENTS)
 }
 
-/// A reset takes the character set back to the server's default, not to the handshake's.
+/// Adds a connection reset and SET NAMES: a reset restores the server's character set, not the handshake's.
 fn add_reset(batch: &mut Batch, collation_id: u8) -> Result<(), AlignError> {
     let unknown = ConnectError::Protocol("the client's collation id is unknown");
     let collation = collation::by_id(collation_id).ok_or(AlignError::Replace(unknown))?;

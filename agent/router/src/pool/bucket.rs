@@ -32,7 +32,7 @@ pub enum Purpose {
 #[derive(Debug, Clone)]
 pub struct Login {
     user: Arc<User>,
-    /// See [`User::mark`].
+    /// A checksum of the user's grants, from [`User::mark`].
     mark: u32,
 }
 
@@ -209,7 +209,7 @@ impl Limit {
         (waiting, self.estimate.get().expected(waiting, now))
     }
 
-    /// Joins the queue, `in_front` if the waiter was woken but got nothing. Bounded by the thread's sessions.
+    /// Joins the queue for a connection: `in_front` if the waiter was woken before but got none.
     pub fn wait(self: &Rc<Self>, in_front: bool) -> Waiter {
         let (tell, told) = oneshot::channel();
         let id = self.next_waiter.replace(self.next_waiter.get() + 1);
@@ -243,7 +243,7 @@ impl Limit {
     }
 }
 
-/// The slot of one open connection, released when it is dropped.
+/// Counts one open connection against the limit, until it is dropped.
 #[derive(Debug)]
 pub struct Slot {
     limit: Rc<Limit>,

@@ -101,7 +101,7 @@ pub struct Connection {
     /// Whether the server has denied this user something that the router allows.
     was_denied: bool,
     pub insert_id: InsertId,
-    /// The number of the owner's statement that it answered last. Zero after a change of owner or a router command.
+    /// The number of the last statement it answered for its session. Zero after a new owner or a router command.
     pub answered: u64,
     /// Whether it has session state that only a reset removes.
     pub needs_reset: bool,
@@ -279,7 +279,7 @@ async fn begin_tls(
     Ok(Channel::new(Socket::TlsToServer(Box::new(stream))))
 }
 
-/// Permanent TLS errors go to clients. A broken connection or a plain-text shutdown message counts as temporary.
+/// Classifies a TLS error. A broken connection or a plain-text shutdown message is temporary; others are not.
 fn tls_failed(error: io::Error) -> ConnectError {
     let inner = error.get_ref().and_then(|inner| inner.downcast_ref());
     match inner {
@@ -559,7 +559,7 @@ mod tests {
         entered
     }
 
-    /// Such packets were meant for a killed session, and affect only this connection.
+    /// A packet that MySQL meant for a killed session must fail only the connection that receives it.
     #[tokio::test]
     async fn packets_of_other_sessions_are_detected_by_their_sequence_id() {
         enter(greeting(), packet(2, OK)).await.unwrap();

@@ -26,7 +26,7 @@ impl LastInsertId {
         self.value.get()
     }
 
-    /// Records that a statement changed the id, to `told` unless that is 0. Returns the connection's new state.
+    /// Records that a statement changed LAST_INSERT_ID(), to `told` unless that is 0. Returns the connection's state.
     pub fn change(self: &Rc<Self>, told: u64) -> InsertId {
         if told != 0 {
             self.value.set(told);
@@ -44,7 +44,7 @@ impl LastInsertId {
 #[derive(Debug, Clone)]
 pub enum InsertId {
     Known(u64),
-    /// The value that this session's statement left on the connection, at its change number `change`.
+    /// The value left by this session's `change`-th change of LAST_INSERT_ID(), which ran on this connection.
     Changed {
         session: Rc<LastInsertId>,
         change: u64,
@@ -61,7 +61,7 @@ impl InsertId {
         }
     }
 
-    /// Whether only this connection has the current value of the session that changed it.
+    /// Whether this connection made its session's latest change of LAST_INSERT_ID(), and so has the current value.
     #[must_use]
     pub fn is_newest(&self) -> bool {
         match self {

@@ -35,7 +35,7 @@ pub struct ServerPlace {
     pub snapshot: Arc<RoutingSnapshot>,
     pub replica_set: ReplicaSetName,
     pub bucket: Rc<Bucket>,
-    /// The keyspace's share of the pool, if the server also holds other keyspaces.
+    /// The keyspace's limit on pooled connections, if the server also holds other keyspaces.
     pub share: Option<Rc<Limit>>,
     pub schema: Option<Rc<str>>,
     /// Whether the keyspace has other shards, or may have.

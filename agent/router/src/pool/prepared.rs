@@ -15,12 +15,12 @@ use super::settings::Settings;
 /// The most prepared statements per connection. Beyond it, the least recently used is closed, and prepared again on
 /// demand. With the servers' `max_connections`, this stays within their `max_prepared_stmt_count`.
 const STATEMENTS_MAX: usize = 128;
-/// The entries in one cache generation. A thread's two generations hold at most 8 MiB of SQL.
+/// The entries in each half (newer, older) of the statement cache. Both together hold at most 8 MiB of SQL.
 const GENERATION_LENGTH_MAX: usize = 1_024;
 /// Statements whose PREPARE packets are longer than this are not shared.
 const SHARED_LENGTH_MAX: usize = 4 << 10;
 
-/// Only type lists of at least this size trigger the `TYPES_LENGTH_MAX` check. Shorter ones use little memory.
+/// Only parameter type lists of at least this many bytes trigger the `TYPES_LENGTH_MAX` check.
 const COUNTED_TYPES_LENGTH_MIN: usize = 1 << 10;
 /// The most bytes of parameter types cached per connection: enough for a statement with the most parameters.
 const TYPES_LENGTH_MAX: usize = 256 << 10;
@@ -35,18 +35,18 @@ pub struct Content {
     pub collation: u8,
 }
 
-/// A session's reference to a [`Content`].
+/// A session's reference to a prepared statement that sessions may share, identified by its [`Content`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Named {
     pub number: u64,
-    /// Whether the same content was prepared before, so that it may stay on servers after this session closes it.
+    /// Whether the same statement was prepared before, so that it may stay on servers after this session closes it.
     pub is_shared: bool,
     /// The settings, and the schema, under which the SQL was parsed.
     pub settings: Rc<Settings>,
     pub schema: Option<Rc<str>>,
 }
 
-/// The contents that a thread's sessions have prepared recently.
+/// The statements that a thread's sessions have prepared recently, each with its identifying number.
 #[derive(Debug, Default)]
 pub struct Contents {
     newer: BTreeMap<Content, u64>,
@@ -55,7 +55,7 @@ pub struct Contents {
 }
 
 impl Contents {
-    /// Assigns a number to a content: the same as last time, if it is still cached.
+    /// Assigns a number to a prepared statement: the same as last time, if an equal one is still cached.
     pub fn name(&mut self, content: Content) -> Named {
         if content.prepare_wire.len() > SHARED_LENGTH_MAX {
             return self.name_apart(content.settings, content.schema);
@@ -83,7 +83,7 @@ impl Contents {
         self.newer.insert(content, number);
     }
 
-    /// Assigns a new number that is not shared.
+    /// Assigns a new number to a prepared statement that no other session will share.
     pub fn name_apart(&mut self, settings: Rc<Settings>, schema: Option<Rc<str>>) -> Named {
         self.last_number += 1;
         Named {
@@ -115,7 +115,7 @@ pub struct InUse {
     pub knows_types: bool,
 }
 
-/// The statements prepared on one connection, by content number.
+/// The statements prepared on one connection, keyed by the number that identifies their SQL and settings.
 #[derive(Debug, Default)]
 pub struct Statements {
     known: BTreeMap<u64, OnServer>,
@@ -249,7 +249,7 @@ mod tests {
     }
 
     #[test]
-    fn contents_that_are_no_longer_prepared_are_evicted() {
+    fn cached_statements_that_are_no_longer_prepared_are_evicted() {
         let mut contents = Contents::default();
         let often = contents.name(content("often", "shop")).number;
         let once = contents.name(content("once", "shop")).number;
@@ -278,7 +278,7 @@ mod tests {
             statements.bind(1, types);
             assert!(statements.use_of(1, types).unwrap().knows_types);
         }
-        // An error after an execution that sent no types leaves them known.
+        // If an execution that sent no parameter types fails, the earlier types still count as known.
         statements.doubt_types();
         assert!(statements.use_of(1, &[8, 0]).unwrap().knows_types);
         statements.bind(1, &[5, 0]);

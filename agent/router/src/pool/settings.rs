@@ -9,7 +9,7 @@ use vt_wire::collation;
 /// Name and value of every system variable that the session changed.
 pub type Settings = BTreeMap<Vec<u8>, Vec<u8>>;
 
-/// The router sets this variable for the steps of a write, too often to undo it with a connection reset.
+/// The variable that fixes NOW(). The router sets it for multi-step writes, too often to undo by a connection reset.
 pub const CLOCK: &[u8] = b"timestamp";
 
 /// The variables that the server is asked to track, sorted. `*` would also report every statement's id. A session that
@@ -207,7 +207,7 @@ pub fn default_assignments(present: &Settings, wanted: &Settings, handshake: u8)
 }
 
 fn put_value(out: &mut Vec<u8>, name: &[u8], value: &[u8]) {
-    // The tracker writes NULL, which only this variable can have, as an empty value.
+    // MySQL's session tracker reports NULL, which only `character_set_results` can be, as an empty value.
     if name == b"character_set_results" && value.is_empty() {
         out.extend_from_slice(b"NULL");
     } else if is_number(value) {

@@ -21,7 +21,7 @@ fn reserve(connections: usize) -> usize {
 
 #[derive(Debug, Default)]
 pub struct Shares {
-    /// The snapshot from which `crowded` was computed.
+    /// The routing snapshot from which `crowded` was computed.
     snapshot: Option<Arc<RoutingSnapshot>>,
     /// Replica sets with more than one keyspace.
     crowded: BTreeSet<ReplicaSetName>,
@@ -83,7 +83,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_eighth_is_left_to_other_keyspaces() {
+    fn an_eighth_of_the_pool_is_reserved_for_other_keyspaces() {
         assert_eq!([1, 3, 4, 15, 16, 64].map(reserve), [0, 0, 1, 1, 2, 8]);
     }
 }

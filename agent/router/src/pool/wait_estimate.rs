@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// The number of turns in the moving average.
+/// How many intervals between served waiters the moving average covers.
 const TURNS_AVERAGED: u32 = 16;
-/// No estimate is made before this many turns.
+/// No wait time is estimated until this many waiters have been served.
 const TURNS_MIN: u32 = 8;
 
 /// The speed of a queue, measured while it has waiters.
@@ -16,12 +16,12 @@ const TURNS_MIN: u32 = 8;
 pub struct WaitEstimate {
     count: u32,
     last: Option<Instant>,
-    /// The average time between two turns.
+    /// The average time between two waiters getting a connection.
     pause: Duration,
 }
 
 impl WaitEstimate {
-    /// Records that a waiter got its turn.
+    /// Records that a waiter in the queue was offered a connection.
     pub fn note(&mut self, now: Instant) {
         if let Some(last) = self.last.replace(now) {
             self.count = self.count.saturating_add(1);
@@ -34,7 +34,7 @@ impl WaitEstimate {
     #[must_use]
     pub fn expected(&self, before: usize, now: Instant) -> Option<Duration> {
         let last = self.last.filter(|_| self.count >= TURNS_MIN)?;
-        // If the queue has stalled, use the time since the last turn instead of the average.
+        // If the queue has stalled, use the time since it last moved instead of the average.
         let pause = self.pause.max(now - last);
         Some(pause.saturating_mul(u32::try_from(before).unwrap_or(u32::MAX).saturating_add(1)))
     }

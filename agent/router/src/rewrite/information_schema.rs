@@ -104,7 +104,7 @@ fn choose<'a>(
     let own = database.map(Database::name);
     let is_named = |name: &str| own == Some(name) || named.iter().any(|it| it == name);
     let has_one_set = snapshot.replica_sets.len() < 2;
-    // Whether a table without a schema condition is taken to cover only the keyspaces on the usual server.
+    // Whether a query with no condition on the schema is taken to ask only about its default server's keyspaces.
     let is_placed = has_one_set
         || (subject.may_be_partial && subject.is_limited())
         || snapshot
@@ -131,7 +131,7 @@ fn choose<'a>(
     let is_together = all
         .windows(2)
         .all(|it| it[0].shard.replica_set == it[1].shard.replica_set);
-    // One branch of a UNION needs the usual server, and another one does not.
+    // One branch of a UNION needs the query's default server, and another needs a different one.
     let is_torn =
         subject.is_open && is_placed && all.iter().any(|it| it.shard.replica_set != usual.name);
     if !subject.is_portable || !is_together || is_torn || renamed.len() > 1 {
@@ -153,7 +153,7 @@ fn is_plain_read(is_read_only: bool, traits: Traits) -> bool {
 }
 
 impl Rewriter<'_> {
-    /// The detour for an `information_schema` query about another keyspace. `None` for nearly every statement.
+    /// How to run an `information_schema` query in the other keyspace that it asks about. Usually `None`.
     pub fn detour_of(
         &self,
         analysis: &Analysis,
@@ -200,7 +200,7 @@ impl Rewriter<'_> {
         }))
     }
 
-    /// The detour for a COM_STMT_EXECUTE, whose parameter values may name the keyspace that it asks about.
+    /// Like `detour_of`, for a COM_STMT_EXECUTE, whose parameters may name the keyspace that the query asks about.
     pub fn detour_of_execution(
         &self,
         payload: &[u8],

@@ -12,13 +12,13 @@ use crate::analysis::Analysis;
 use crate::catalog::is_sharded;
 use crate::error::RouterError;
 
-/// The tables that move from or to this keyspace, each with the number of its switches.
+/// The tables that are moving from or to this keyspace, each with how often its traffic has been switched.
 fn moving_tables(keyspace: &KeyspaceRoute) -> impl Iterator<Item = (&str, u32)> {
     let all = keyspace.workflows.iter();
     all.filter_map(|it| Some((it.table.as_str(), it.table_switches?)))
 }
 
-/// Rewrites SHOW TABLES as a query. Parked copies of `moved` appear under their real names; others are left out.
+/// Rewrites SHOW TABLES as a query. Unused copies of `moved` appear under their real names; other copies are hidden.
 fn listing(words: &Words<'_>, options: &LexOptions, keyspace: &str, moved: &[&str]) -> Vec<u8> {
     let literal = |text: &str| string("utf8mb4", text.as_bytes());
     let mut name = format!("CASE WHEN INSTR(table_name, '{PARKED_PREFIX}') <> 1 THEN table_name");
@@ -84,7 +84,7 @@ fn locking(
 }
 
 impl Rewriter<'_> {
-    /// The other keyspace, if this table is moving and its copy there is in use.
+    /// The keyspace that now serves this table, if the table is being moved and that is not `keyspace`.
     fn other_home(
         &self,
         snapshot: &RoutingSnapshot,

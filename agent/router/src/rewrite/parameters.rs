@@ -21,7 +21,7 @@ pub struct Bound {
     pub wants_cursor: bool,
 }
 
-/// `sql` is the text of the statement `id`, which `payload` executes.
+/// Writes the parameter values of a COM_STMT_EXECUTE (`payload`) into `sql`, the text of prepared statement `id`.
 pub fn bind(state: &State, payload: &[u8], id: u32, sql: &[u8]) -> Result<Bound, RouterError> {
     let (values, flags) = values(state, payload, id)?;
     let (sql, first) = with_values(state, sql, &values);
@@ -71,7 +71,7 @@ fn with_values(state: &State, sql: &[u8], values: &[Value]) -> (Vec<u8>, usize) 
         }
         out.extend_from_slice(&sql[at..token.span.start]);
         first = first.min(token.span.start);
-        // `-?` must not become the beginning of a comment.
+        // Add a space, so that `-?` with a negative value does not become `--`, the start of a comment.
         out.push(b' ');
         out.extend(
             values

@@ -1,7 +1,7 @@
-//! Checks statements against rights on single tables. Pure.
+//! Checks statements against rights on single tables, without I/O.
 //!
-//! MySQL enforces these rights too. But the user's account can also reach lookup tables and sequences, and read what it
-//! may only write. And the router itself takes ids and reads definitions before any server sees the statement.
+//! MySQL enforces these rights too, but not fully: the user's account can also reach lookup tables and sequences, and
+//! read tables that the user may only write. The router also reserves ids and reads definitions beforehand.
 
 mod uses;
 
@@ -27,7 +27,7 @@ pub struct Text<'a> {
     pub database: Option<&'a Database>,
     /// The keyspaces that the SQL names.
     pub named: &'a [String],
-    /// Whether the vschema of this keyspace has two tables of these names, which differ only in case.
+    /// Tells whether a keyspace's vschema lists two names that differ only in case as separate tables.
     pub are_distinct: &'a dyn Fn(&str, &str, &str) -> bool,
 }
 

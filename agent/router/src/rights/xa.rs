@@ -12,12 +12,12 @@ use vt_sql::cursor::{Cursor, Item};
 use vt_sql::value::hex;
 use vt_sql::{LexOptions, Lexer, TokenKind, digits_value, string_value};
 
-/// The prefix of the column `participants`. No replica set has this name, so older versions see no participant.
+/// Starts the `participants` column of an XA owner row. It is no replica set's name, so older versions ignore it.
 const OWNER: &str = "+owner";
 /// How many digits of a row's id come from the XID. The rest is random, since applications may reuse an XID.
 const KEY_DIGITS: usize = 24;
 
-/// The common prefix of the ids of one XID's rows.
+/// The id prefix shared by all rows that record the owner of one XID.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Key(String);
 
@@ -85,13 +85,13 @@ impl Key {
     }
 }
 
-/// Whether a text has Vitrail's format id anywhere, so that no XID has to be read.
+/// Whether the SQL contains, anywhere, the XID format id that Vitrail reserves for its own atomic commits.
 #[must_use]
 pub fn has_reserved_format(sql: &[u8], options: &LexOptions) -> bool {
     Lexer::new(sql, options).any(|it| format_id(it.span.of(sql)) == Some(FORMAT))
 }
 
-/// MySQL reads only the digits before a point or an exponent.
+/// Parses an XID's format id as MySQL does: only the digits before a decimal point or an exponent count.
 fn format_id(text: &[u8]) -> Option<u64> {
     if let Some(bytes) = digits_value(text) {
         let shifted = |sum: u64, byte: &u8| sum.checked_mul(256)?.checked_add(u64::from(*byte));
@@ -110,7 +110,7 @@ pub fn select_owners(keys: &[Key]) -> String {
     )
 }
 
-/// A row of [`select_owners`].
+/// A row that records the owner of an XA transaction, as read by [`select_owners`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct OwnerRow {
     pub id: String,
@@ -186,7 +186,7 @@ mod tests {
     }
 
     #[test]
-    fn the_reserved_format_is_found_in_any_spelling() {
+    fn the_reserved_xid_format_id_is_found_in_any_spelling() {
         for (sql, expected) in [
             ("XA COMMIT 'a','b',5657682", true),
             ("XA ROLLBACK 'a','b',5657682.0", true),

@@ -1,5 +1,5 @@
-//! A session's part in the audit log. The lines of a command are drafted when it arrives, because its packets are gone
-//! when it ends, and are queued with its outcome.
+//! A session's part in the audit log. A command's log lines are prepared when it arrives, because its packets are gone
+//! when it ends, and are queued once its outcome is known.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -24,7 +24,7 @@ const STATEMENT_LENGTH_MAX: usize = 4 << 10;
 const NAME_LENGTH_MAX: usize = 256;
 /// How much of a command's text is kept in case it is refused. This fits into a pooled buffer.
 const KEPT_LENGTH_MAX: usize = 16 << 10;
-/// Once a query's drafted lines exceed this size, its further statements are logged before they run.
+/// Once a query's pending audit lines exceed this size, its further statements are logged before they run.
 const DRAFTS_BYTES_MAX: usize = 256 << 10;
 
 pub(super) struct AuditTrail {
@@ -163,7 +163,7 @@ impl AuditTrail {
         }
     }
 
-    /// Drafts the login line once a client has sent its user name. Earlier disconnects, like health checks, get none.
+    /// Prepares the login's audit line once a client has sent its user name. Health checks that leave earlier get none.
     pub(super) fn claim(&mut self, state: &State, user: &[u8], database: &[u8]) {
         if self.command.is_empty() {
             self.command = "Connect";
@@ -191,7 +191,7 @@ impl AuditTrail {
         self.command = "";
     }
 
-    /// Drafts a command's lines. If a query's statements run one by one, each replaces the drafts of the whole query.
+    /// Prepares a command's audit lines. If a query's statements run one by one, their lines replace the query's.
     pub(super) fn begin_command(&mut self, state: &State, payload: &[u8]) {
         let Ok(command) = Command::parse(payload, state.common.capabilities) else {
             return;
@@ -224,7 +224,7 @@ impl AuditTrail {
                 self.keep(arguments.split(|it| *it == 0).next().unwrap_or_default());
             }
             Command::ProcessKill(_) | Command::ResetConnection | Command::Other(_) => {}
-            // A change of user is a login. The others neither read nor change anything.
+            // COM_CHANGE_USER is audited as a login. The other commands here neither read nor change anything.
             Command::ChangeUser(_)
             | Command::Quit
             | Command::Ping
@@ -251,7 +251,7 @@ impl AuditTrail {
             let prepared = match source(&statement, sql, options) {
                 Some(Source::Text(text)) => Some(text),
                 Some(Source::Variable(_)) if self.has_several => {
-                    // Only administrators may do this. The router never sees the variable's SQL, so assume DDL.
+                    // An administrator's PREPARE from a variable. The router never sees its SQL, so assume DDL.
                     self.has_prepared_ddl = true;
                     None
                 }
@@ -278,7 +278,7 @@ impl AuditTrail {
         }
     }
 
-    /// Drafts the line for a PREPARE from a variable, whose text the router has just read.
+    /// Prepares the audit line for a PREPARE from a variable, whose text the router has just read.
     pub(super) fn prepare_variable(
         &mut self,
         state: &State,
@@ -334,7 +334,7 @@ impl AuditTrail {
         };
         let is_refused = self.is_forbidden || error.is_some_and(denies_access);
         let refusal = (is_refused && !self.command.is_empty()).then(|| {
-            // The only draft is that of the refused statement.
+            // With a single statement, the pending audit line is that of the refused statement.
             let own = self.drafts.pop_if(|_| !self.has_several);
             own.unwrap_or_else(|| self.entry(state, Event::Refusal, self.kept_statement(state)))
         });

@@ -32,7 +32,7 @@ pub(super) struct Client {
 }
 
 impl Client {
-    /// Sends it with the session's status.
+    /// Sends an OK packet with the session's status flags.
     pub(super) async fn send_ok(
         &mut self,
         state: &State,

@@ -20,7 +20,7 @@ impl Session {
         self.context.detour = None;
         self.state.common.database = own;
         self.state.forget_places();
-        // Restore `is_sharded`, which keeps prepared statements in the connection's schema: wrong if unsharded.
+        // Restore `is_sharded`: if left set, prepared statements would wrongly stay in the connection's schema.
         let is_sharded = self.worker.catalog_for(&self.state, &[], false).is_some();
         if let Some(lease) = &mut self.state.lease
             && lease.place.is_sharded != is_sharded
@@ -41,7 +41,7 @@ impl Session {
         done
     }
 
-    /// Runs one execution as a statement of the detour's keyspace, with its values written into the SQL.
+    /// Executes a prepared statement in the keyspace that it asks about, with its values written into the SQL.
     pub(super) async fn execute_by_detour(
         &mut self,
         detour: Result<Detour, RouterError>,

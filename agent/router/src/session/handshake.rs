@@ -336,7 +336,7 @@ impl Login<'_> {
         })
     }
 
-    /// The session has been reset before.
+    /// Handles COM_CHANGE_USER. The caller has already reset the session.
     pub(super) async fn change_user(
         &mut self,
         change: ChangeUser,

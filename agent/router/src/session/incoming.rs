@@ -55,7 +55,7 @@ impl Incoming {
         }
     }
 
-    /// Restores the client's original command. `unsent` is the held request's wire, possibly taken from `self`.
+    /// Restores the client's original command. `unsent` has the request's packets, which may have been moved out of it.
     pub(super) fn restore(&mut self, unsent: Vec<u8>) {
         let wire = match self.original.take() {
             Some(original) => original,
@@ -65,7 +65,7 @@ impl Incoming {
         *self = Self::new(wire, self.reply_sequence);
     }
 
-    /// Gives its buffers back to the thread.
+    /// Returns the command's buffers to the thread's pool.
     pub(super) fn finish(self) {
         give_back(self.wire);
         self.original.into_iter().for_each(give_back);

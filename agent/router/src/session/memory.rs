@@ -6,7 +6,7 @@ use crate::error::RouterError;
 use crate::net::memory::{FREE, Share};
 use crate::state::{Prepared, State};
 
-/// Shorter commands are not charged while they arrive. Only the data kept from them is.
+/// Commands shorter than this are not charged to the memory budget while they arrive; only data kept from them is.
 const COUNTED_LENGTH_MIN: usize = FREE / 2;
 /// The memory charged for one stored name, which is much more than its length in the SQL.
 const NAME_LENGTH: usize = 64;
@@ -59,7 +59,7 @@ impl MemoryCharge {
         }
     }
 
-    /// Charges the parameter types that a statement keeps from this command. If there is no room, it drops them.
+    /// Charges a prepared statement's parameter types to the memory budget. If there is no room, drops the types.
     pub(super) fn hold_types(
         &mut self,
         state: &mut State,
@@ -75,7 +75,7 @@ impl MemoryCharge {
         held
     }
 
-    /// After a command, charges only the data that is kept. That was already charged, so it cannot fail.
+    /// After a command, charges only what prepared statements keep. It was charged before, so this cannot fail.
     pub(super) fn hold_kept(&mut self, state: &State) {
         if std::mem::take(&mut self.recounts) {
             let _ = self.share.hold(kept(state));

@@ -209,7 +209,7 @@ impl Session {
         })
     }
 
-    /// Rechecks rights with the current lexer settings, which a connection that has to prepare the statement will use.
+    /// Rechecks a prepared statement's privileges with the current lexer settings, which a new PREPARE would use.
     fn check_reading(&self, id: u32) -> Result<(), RouterError> {
         let Some(statement) = self.state.statements.get(&id) else {
             return Ok(());

@@ -63,7 +63,7 @@ impl Session {
             Box::pin(self.check_variable(&analysis, incoming.text())).await?;
         }
         if analysis.first.traits.contains(Traits::XA_OVER) {
-            // The server itself reports whether a transaction with this XID still exists.
+            // Clear the lost-transaction flag: the server itself reports whether the XA transaction still exists.
             self.state.broken = None;
         }
         if self.state.leave_broken(end_of(analysis.plan), is_alone)? {
@@ -105,7 +105,7 @@ impl Session {
         self.answer(handled, incoming.reply_sequence).await
     }
 
-    /// None: the statement is not one of those that only routers know.
+    /// Answers statements that only routers understand, such as ALTER VSCHEMA. `None` for any other statement.
     async fn answer_rare(&mut self, sql: &[u8]) -> Result<Option<LocalReply>, Unanswered> {
         if let Some(result) = self.streamer().show_log(sql).await {
             return Ok(Some(LocalReply::Rows(result?)));
@@ -119,7 +119,7 @@ impl Session {
         Ok(reply?)
     }
 
-    /// False: the statement is for a server.
+    /// Handles SQL's PREPARE, EXECUTE and DEALLOCATE. Returns false if the statement must be forwarded to a server.
     async fn named_statement(
         &mut self,
         incoming: &mut Incoming,
@@ -138,7 +138,7 @@ impl Session {
         Ok(true)
     }
 
-    /// Answers a statement that is refused as it is written.
+    /// Handles a query that the analysis refused: answers it in the router, runs it rewritten, or returns the error.
     async fn query_refused(&mut self, incoming: &mut Incoming, error: RouterError) -> Handled {
         let (sql, options) = (incoming.text(), &self.state.common.lex);
         if keyspaces::is_of_database(&error) {
@@ -173,7 +173,7 @@ impl Session {
                 || statements(sql, &state.common.lex).any(|it| it.kind == Kind::Xa))
     }
 
-    /// Plans and runs each statement separately, and joins their results. As on a server, the first error ends it.
+    /// Runs a multi-statement query one statement at a time and joins the results. Stops at the first error.
     async fn query_one_by_one(&mut self, incoming: &Incoming) -> Handled {
         let (head, sql) = incoming.payload().split_at(incoming.text_start as usize);
         let (options, mut done) = (self.state.common.lex, Ok(()));
@@ -227,7 +227,7 @@ impl Session {
             .check_rights(rights::needs(&inner, &text), &names, &text)
     }
 
-    /// Sets the limits of a text and restates it.
+    /// Applies a query's timeout and comment directives, if any, and rewrites its SQL for the servers if needed.
     fn adjust(
         &mut self,
         incoming: &mut Incoming,

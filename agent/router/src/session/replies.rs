@@ -19,13 +19,13 @@ use crate::state::State;
 /// The session tracker's type code for a change of schema.
 const TRACK_SCHEMA: u8 = 1;
 
-/// Ok: the client has its answer, or the command has none.
+/// The outcome of a command. `Ok` means that the client has been answered, or that the command has no response.
 pub(super) type Handled = Result<(), Unanswered>;
 
 /// Why a command has no answer yet. [`Session::answer`] sends it.
 pub(super) enum Unanswered {
     Refused(RouterError),
-    /// It failed while it ran. If a switch explains that, it is planned again.
+    /// The command failed while running. If a workflow's switch caused the failure, the command is planned again.
     Failed(Failure),
     Ended(End),
 }
@@ -97,8 +97,8 @@ impl Session {
         Ok(self.client.send(&end, sequence).await?)
     }
 
-    /// Sends the error, or lets the command be planned again. Whoever has changed the session's database for one
-    /// statement calls it before changing that back. Afterwards only [`Unanswered::Ended`] is left.
+    /// Sends a command's error, or lets the command be planned again; only [`Unanswered::Ended`] is returned as an
+    /// error. A caller that changed the session's database for one statement must call this before restoring it.
     pub(super) async fn answer(&mut self, handled: Handled, sequence: u8) -> Handled {
         let failure = match handled {
             Err(Unanswered::Refused(error)) => return self.reply_error(&error, sequence).await,

@@ -49,7 +49,7 @@ impl Session {
         Some((target, text))
     }
 
-    /// Runs and answers a statement that needs several servers. One that a single server answers is returned instead.
+    /// Runs a sharded statement and replies to the client. If one server suffices, returns the SQL for it instead.
     pub(super) async fn run_sharded(
         &mut self,
         catalog: StatementCatalog,
@@ -90,7 +90,7 @@ impl Session {
         handled.map(|()| None)
     }
 
-    /// Records a statement that ran as several under the digest of the client's text.
+    /// Records a statement that was split into several in the query statistics, under the digest of the client's SQL.
     fn count_whole(&self, digest: DigestId, started: Instant) {
         let kept = self.context.diagnostics.as_deref();
         let outcome = DigestSample {

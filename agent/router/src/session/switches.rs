@@ -1,5 +1,5 @@
-//! What workflows mean for a session: its statements wait while their keyspace switches between layouts, and its
-//! transaction and prepared statements follow the switch.
+//! Adapts a session to a workflow's switch (cut-over to new tables or shards): statements wait during the switch, and
+//! the transaction and prepared statements are updated after it.
 
 mod altered;
 mod moves;
@@ -31,27 +31,27 @@ use crate::users::Needs;
 const NEWS_TIME_MAX: Duration = Duration::from_millis(200);
 /// After this many routing changes, a held statement keeps its last plan.
 const REPLANS_MAX: u8 = 3;
-/// With the pause before each, this many replans take about as long as a statement waits for a primary.
+/// The most replans during a shard move. With their pauses, they take about as long as the wait for a primary.
 const REPLANS_IN_MOVE_MAX: u8 = 50;
 
-/// What a session knows of the switches that concern it.
+/// A session's record of the workflow switches (cut-overs to new tables or shards) that affect it.
 #[derive(Default)]
 pub(super) struct Switches {
     /// How often the running command was planned again.
     pub replans: u8,
     /// Whether, before this command, the open transaction had used shards that are being moved.
     used_moving_shards: bool,
-    /// The keyspaces that have switched between layouts during the open transaction.
+    /// The keyspaces that a workflow has switched to other shards during the open transaction.
     switched: Vec<String>,
     altered: Vec<Altered>,
     /// The keyspaces that have moved off the server where the session has variables, temporary tables or locks.
     left_behind: Vec<LeftBehind>,
-    /// During the first command after a layout switch: where the last statement ran, for FOUND_ROWS().
+    /// Where the last statement before a workflow's switch ran, for FOUND_ROWS(). Kept for one command.
     pub before_switch: Option<Box<Target>>,
 }
 
 impl Switches {
-    /// Whether a [`SwitchFollower`] has anything to do. Every command asks.
+    /// Whether routing has changed or a workflow is switching, so [`SwitchFollower`] must run. Checked per command.
     pub(super) fn has_news(&self, worker: &Worker, state: &State) -> bool {
         let (topology, account) = (&worker.topology, state.common.account.as_ref());
         topology.has_holds()
@@ -66,16 +66,16 @@ impl Switches {
         self.replans < REPLANS_MAX || self.awaits_reopening(worker)
     }
 
-    /// Whether a statement should keep retrying: routers learn of an aborted switch before the shards are writable.
+    /// Whether to keep retrying: routers learn that a shard move was aborted before the shards are writable again.
     fn awaits_reopening(&self, worker: &Worker) -> bool {
         let snapshot = worker.topology.load();
         self.replans < REPLANS_IN_MOVE_MAX
             && snapshot.keyspaces.iter().any(|it| it.moving().is_some())
-            // With two layouts, a missing table causes retries too, and its error must not be delayed that long.
+            // While a keyspace has both old and new shards, missing tables are retried too, and must fail sooner.
             && !snapshot.keyspaces.iter().any(|it| it.has_two_layouts())
     }
 
-    /// The target for a statement without tables, such as SHOW WARNINGS, that asks about a statement before a switch.
+    /// The server for a statement such as SHOW WARNINGS that asks about a statement run before a workflow's switch.
     pub(super) fn target_before_switch(&self, analysis: &Analysis) -> Option<Target> {
         let asks_back =
             analysis.traits.intersects(Traits::ASKS_BACK) && analysis.needs == Needs::NONE;
@@ -83,7 +83,7 @@ impl Switches {
     }
 }
 
-/// Turns "no such table" into a new attempt if a switch has moved the table.
+/// Turns "no such table" into a retry if a workflow's switch has moved the table.
 pub(super) fn explained_by_switch(worker: &Worker, state: &State, failure: Failure) -> Failure {
     let Failure::Answer(error) = &failure else {
         return failure;
@@ -123,7 +123,7 @@ pub(super) struct SwitchFollower<'a> {
 }
 
 impl SwitchFollower<'_> {
-    /// Waits for a switch that concerns the command. An error refuses the command.
+    /// Waits for any workflow switch that affects the command. On an error, the command must be refused.
     pub(super) async fn wait(&mut self) -> Result<(), RouterError> {
         if !self.state.is_in_transaction() {
             self.known.switched.clear();
@@ -135,7 +135,7 @@ impl SwitchFollower<'_> {
         self.wait_for_switch().await
     }
 
-    /// The routing that the session's account is of.
+    /// The routing snapshot in which the session's user was last looked up.
     pub(super) fn routing(&self) -> Option<Arc<RoutingSnapshot>> {
         self.state
             .common
@@ -144,7 +144,7 @@ impl SwitchFollower<'_> {
             .map(|it| it.snapshot.clone())
     }
 
-    /// Takes over what has changed since `before`, even if [`Self::wait`] has refused the command.
+    /// Applies the routing changes since `before` to the session, even if [`Self::wait`] has refused the command.
     pub(super) async fn follow(
         &mut self,
         before: Option<Arc<RoutingSnapshot>>,
@@ -184,7 +184,7 @@ impl SwitchFollower<'_> {
         }
     }
 
-    /// Narrower than [`Self::concerns`], for decisions that end a transaction.
+    /// Whether the command uses the keyspace. Stricter than [`Self::concerns`], as a match may end a transaction.
     pub(super) fn uses(&self, keyspace: &KeyspaceRoute) -> bool {
         let is_elsewhere = !is_in(self.state.database(), keyspace)
             && matches!(self.command, Command::Query(sql) if !self.has_word(sql, keyspace.name.as_str()));
@@ -214,8 +214,8 @@ impl SwitchFollower<'_> {
             })
     }
 
-    /// Waits for a workflow's switch. An open transaction continues, because the switch waits for it, unless it already
-    /// found its tables missing. One on a replica waits: it blocks no switch, and could read the new tables too early.
+    /// Waits for a workflow's switch. A transaction on a primary does not wait (the switch waits for it) unless it
+    /// found its tables missing. A transaction on a replica waits, or it could read the new tables too early.
     async fn wait_for_switch(&mut self) -> Result<(), RouterError> {
         if self.state.is_in_transaction()
             && self.known.replans == 0
@@ -318,7 +318,7 @@ impl SwitchFollower<'_> {
         }
     }
 
-    /// A transaction from before a switch must not read the new tables: its snapshot may lack the last copied rows.
+    /// Rolls back a transaction that predates a workflow's switch and uses the new tables: its snapshot may lack rows.
     fn check_transaction(&mut self, now: &RoutingSnapshot) -> Result<(), RouterError> {
         let mut switched = self.known.switched.iter().filter_map(|it| now.keyspace(it));
         let Some(keyspace) = switched.find(|it| self.uses(it) || self.may_reach(it)) else {

@@ -25,7 +25,7 @@ impl State {
                     self.common.written.borrow_mut().extend(written);
                     continue;
                 }
-                // Variable changes are listed first and also set this flag. Without one, some other state has changed.
+                // Variable changes come first and also set this flag. If there were none, other state has changed.
                 SessionChange::StateChanged(true) if changed.is_none() => {
                     self.pins.state = true;
                     continue;

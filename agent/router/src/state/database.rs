@@ -33,7 +33,7 @@ pub enum Database {
         name: String,
         role: Role,
     },
-    /// One of the server's own schemas, on any primary.
+    /// A MySQL system schema, such as `information_schema`, on any primary.
     System(String),
     /// One shard of a keyspace, or several adjacent ones. SQL is sent there unchanged.
     Shard {
@@ -53,7 +53,7 @@ impl Database {
     }
 }
 
-/// The server's own schemas.
+/// MySQL's system schemas.
 pub const SYSTEM_SCHEMAS: [&str; 4] = ["information_schema", "mysql", "performance_schema", "sys"];
 
 /// Reads `keyspace`, `keyspace@role`, `keyspace:-80`, `keyspace[40-c0]` or the name of a system schema. `None`: no such role or range.

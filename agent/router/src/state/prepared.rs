@@ -87,7 +87,7 @@ impl Prepared {
         }
     }
 
-    /// The same without a copy. After its first 16 MiB it has the headers of further packets in it.
+    /// The statement's SQL, without copying it. Beyond the first 16 MiB it includes packet headers.
     #[must_use]
     pub fn raw_text(&self) -> &[u8] {
         let sent = &self.prepare_wire[PREPARE_TEXT_OFFSET..];

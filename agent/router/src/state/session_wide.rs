@@ -24,12 +24,12 @@ pub struct Account {
     pub permit: Rc<UserPermit>,
 }
 
-/// What holds for a session at every replica set. Each further participant of its transaction gets a copy.
+/// Session state that is the same on every replica set. Each extra connection of a transaction gets a copy.
 #[derive(Debug, Clone, Default)]
 pub struct CommonState {
     pub capabilities: Capabilities,
     pub collation: u8,
-    /// `None` until the client has logged in.
+    /// The logged-in user. `None` until the client has logged in.
     pub account: Option<Account>,
     pub database: Option<Database>,
     pub settings: Rc<Settings>,
@@ -38,14 +38,14 @@ pub struct CommonState {
     pub lex: LexOptions,
     /// The running statement is planned again if its keyspace's routing changes while it is held.
     pub may_replan: bool,
-    /// The transaction or statement used shards being moved, so a switch waits for it. Shared by all participants.
+    /// The transaction or statement used shards being moved, so the move waits for it. Shared by its connections.
     pub uses_moving_shards: Rc<Cell<bool>>,
     /// The session's writes, which its later reads must see.
     pub written: Writes,
 }
 
 impl CommonState {
-    /// The account with the routing that the running statement was planned for, if it may be planned again.
+    /// The user and the routing snapshot that the running statement was planned with; `None` if it cannot be replanned.
     #[must_use]
     pub fn account_for_replan(&self) -> Option<&Account> {
         self.account.as_ref().filter(|_| self.may_replan)

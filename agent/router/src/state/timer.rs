@@ -1,4 +1,4 @@
-//! The timeout of a statement, which may run as several, and the interrupt mechanism that it shares with KILL QUERY.
+//! Statement timeouts, which cover all parts of a sharded statement, and the interrupt that KILL QUERY also uses.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -39,7 +39,7 @@ impl Drop for Timer {
 }
 
 impl State {
-    /// Fails if the statement was interrupted. Call it before each part: a short one would end before KILL arrives.
+    /// Fails if the statement was interrupted. Call before each shard query: a short one ends before KILL reaches it.
     pub fn check_interrupt(&self) -> Result<(), RouterError> {
         match self.process.order() {
             Some(_) => Err(RouterError::Interrupted),

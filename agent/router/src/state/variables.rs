@@ -21,13 +21,13 @@ pub struct Variables {
     pub query_timeout_ms: Option<u64>,
     /// 1: statements that need all shards of a table are refused.
     pub no_scatter: Option<u64>,
-    /// `None`: the keyspaces' setting applies.
+    /// The session's `transaction_mode`. If `None`, the keyspaces' setting applies.
     pub transaction_mode: Option<Mode>,
     /// 1: a session that has chosen a shard may insert there.
     pub targeted_writes: Option<u64>,
     /// One of [`WORKLOADS`]. In Vitess it selects streaming; Vitrail always streams results.
     pub workload: Option<&'static str>,
-    /// `None`: the keyspace's setting applies.
+    /// How the session's ALTER TABLE runs. If `None`, the keyspace's setting applies.
     pub ddl_strategy: Option<DdlStrategy>,
 }
 
@@ -43,7 +43,7 @@ pub enum Mode {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum DdlStrategy {
     Direct,
-    /// As a workflow. The statement returns the workflow's UUID.
+    /// ALTER TABLE runs as an online schema change workflow, and returns the workflow's UUID.
     Vitess {
         postpones: bool,
         prefers_instant: bool,
@@ -101,7 +101,7 @@ pub struct Defaults {
     pub no_scatter: bool,
 }
 
-/// The largest read wait. It is longer than any client waits, and the server accepts no more.
+/// The longest that a read may wait for a replica. No client waits longer, and the server accepts no more.
 const READ_WAIT_MS_MAX: u64 = 3_600_000;
 const REPLICA_LAG: &str = "vitrail_replica_lag_max_ms";
 const READ_WAIT: &str = "vitrail_read_wait_ms";

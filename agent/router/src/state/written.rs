@@ -65,7 +65,7 @@ mod tests {
         let of = |numbers: &str| Written::parse(format!("{server}:{numbers}").as_bytes()).unwrap();
         assert_eq!(of("9").with(&of("1-7")), of("1-7:9"));
         assert_eq!(of("1-7:9").with(&of("1-12")), of("1-12"));
-        // A replica that has the last number need not have the whole set.
+        // `last` is `None` for a set: a replica that has the set's highest GTID may still lack others.
         assert_eq!(of("1-7:9").last(), None);
     }
 

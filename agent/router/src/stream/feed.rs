@@ -26,7 +26,7 @@ pub(super) const HELD_BYTES_MAX: usize = 1 << 20;
 const INTERVALS_MAX: usize = 4_096;
 /// The schema of the agents' tables, such as the heartbeat. Clients look up each table and fail on one they cannot see.
 const INTERNAL_SCHEMA: &str = "vitrail";
-/// Schemas without rows of any keyspace: the agents' schema, and those used by sessions without a database.
+/// Schemas that hold no keyspace's rows: the agents' own, and those used by sessions without a database.
 const OPEN_SCHEMAS: [&str; 3] = ["", INTERNAL_SCHEMA, "information_schema"];
 
 #[derive(Debug)]
@@ -37,7 +37,7 @@ pub struct Feed {
     pub ready: Vec<u8>,
     /// The sequence id of the next packet.
     pub sequence: u8,
-    /// Whether the client expects checksums: first as it requested, then as the last format description says.
+    /// Whether the client expects event checksums: as it requested, then as the last format description event says.
     pub(super) checksums: bool,
     pub(super) wants_heartbeats: bool,
     reader: StreamReader,
@@ -54,7 +54,7 @@ pub struct Feed {
     has_rows: bool,
     /// The next row events belong to the table of atomic commit decisions.
     is_at_decision: bool,
-    /// Some events of the open transaction were dropped. Those that remain after its GTID have `rest_length` bytes.
+    /// Whether some events of the open transaction were left out of the client's stream.
     has_dropped: bool,
     rest_length: u64,
 }
@@ -113,7 +113,7 @@ impl Feed {
         })
     }
 
-    /// Prepares for the next source. False if the client has part of a transaction, which only a disconnect discards.
+    /// Resets for a new source server. False if the client has received half a transaction, and must be disconnected.
     pub fn change_source(&mut self) -> bool {
         (self.reader, self.is_first, self.open) = (StreamReader::default(), true, None);
         self.held.clear();
@@ -199,8 +199,8 @@ impl Feed {
         }
     }
 
-    /// A workflow's transactions begin with a row of its own schema, and its DDL with a comment. Under LOCK TABLES
-    /// the log names all locked tables before that row.
+    /// Whether a workflow wrote the event. Its transactions begin with a row in its own schema, and its DDL with a
+    /// comment. Under LOCK TABLES, the table maps of all locked tables come before that row.
     fn is_of_workflow(&self, found: &Event<'_>) -> bool {
         match found {
             Event::Table { schema, .. } => {

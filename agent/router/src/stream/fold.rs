@@ -1,8 +1,8 @@
-//! Turns XA transactions into plain ones. Pure.
+//! Rewrites the XA transactions in a binary log stream as plain transactions. Does no I/O.
 //!
 //! Change consumers ignore XA statements, so they would publish a branch that is later rolled back. Here XA PREPARE
-//! becomes an empty transaction, and its rows leave under the GTID of XA COMMIT. A position then says exactly which
-//! rows a client has, also if the client got it together with a snapshot.
+//! becomes an empty transaction, and its rows are sent under the GTID of XA COMMIT. A GTID position then says exactly
+//! which rows a client has, even if the position came from a snapshot.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -38,7 +38,7 @@ pub struct Branch {
     pub events: Option<Vec<u8>>,
 }
 
-/// A branch that has committed.
+/// An XA branch whose commit was found in the binary log.
 #[derive(Debug)]
 pub struct Commit {
     pub xid: Vec<u8>,
@@ -59,7 +59,7 @@ pub enum Folded {
 enum Position {
     #[default]
     Elsewhere,
-    /// The next event shows what kind of transaction it is.
+    /// Just after a GTID event. The next event shows whether the transaction is an XA transaction.
     BehindGtid(Bytes, Gtid),
     InBranch(Bytes, Vec<u8>, Branch),
 }
@@ -77,7 +77,7 @@ pub struct Folder {
 }
 
 impl Commit {
-    /// The events in front of the branch's rows, and the one behind them.
+    /// The GTID and BEGIN events to send before an XA branch's rows, and the commit event to send after them.
     pub fn frame(&self, branch: &Branch) -> Result<([Bytes; 2], Bytes), Malformed> {
         let sums = self.has_checksums;
         if branch.has_checksums != sums {

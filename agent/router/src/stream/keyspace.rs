@@ -52,7 +52,7 @@ struct Merge<'a> {
     parts: BTreeMap<ReplicaSetName, Part<'a>>,
     read_order: ReadOrder,
     rewriter: Rewriter,
-    /// The routing that `read_order` and `rewriter` know.
+    /// The routing snapshot that `read_order` and `rewriter` were last updated from.
     snapshot: Option<Arc<RoutingSnapshot>>,
     is_switching: bool,
 }
@@ -153,7 +153,7 @@ impl Streamer<'_> {
                 rewriter,
                 ..
             } = &mut merge;
-            // Another replica set may be about to join, with an earlier transaction.
+            // A shard move may be about to add a replica set, whose next transaction may be older.
             if *is_switching {
                 if self
                     .pull(
@@ -172,7 +172,7 @@ impl Streamer<'_> {
                 Some(head) if read_order.allows(&it.log.set, &head.gtid) => {
                     Some(Some(head.time_us))
                 }
-                // Nothing is chosen before every replica set has shown its next transaction.
+                // Pick the oldest transaction only once the next transaction of every replica set is known.
                 _ => is_open(it).then_some(None),
             };
             let waiting = parts.values_mut().filter_map(|it| Some((turn(it)?, it)));
@@ -253,7 +253,7 @@ impl Streamer<'_> {
     ) -> Result<(), Stop> {
         // This log may have waited long for the other replica sets, which must not count as an outage.
         part.log.heard = Instant::now();
-        // A clone has the transactions of its donor too.
+        // Skip GTIDs that the client has: a cloned server's log also has its donor's transactions.
         let is_new = !feed.have.has(&head.gtid.0, head.gtid.1);
         rewriter.begin(
             &head.event,

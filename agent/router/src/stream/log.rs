@@ -44,14 +44,14 @@ pub struct LogRequest<'a> {
 
 pub enum Next {
     Event(Bytes),
-    /// The archive has ended, and the next event is the first of a server.
+    /// The binary log archive has been read to its end, and the next event comes from a live server.
     NewSource,
     End,
 }
 
 enum Source {
     Server(Box<BinlogStream>, Witness),
-    /// The archive, and the transactions that the server purged. They are old, so the primary need not confirm them.
+    /// The binary log archive, and the GTIDs that the server purged: old enough to need no check with the primary.
     Archive(Box<dyn Replay>, GtidSet),
 }
 
@@ -115,7 +115,7 @@ impl<'a> Log<'a> {
             if kind.is_gtid() {
                 self.confirm(&event).await?;
             }
-            // Other events do not count as progress: even a source that always fails sends a few at its start.
+            // Only GTIDs and heartbeats count as progress: even a source that always fails sends a few events first.
             if kind.is_gtid() || matches!(kind, EventType::HEARTBEAT | EventType::HEARTBEAT_V2) {
                 self.heard = Instant::now();
             }
@@ -169,7 +169,7 @@ impl<'a> Log<'a> {
         let servers = self.servers.as_ref().ok_or_else(no_server)?;
         let witness = Witness::open(&shared.access, &servers.primary).await?;
         match witness.check_position(&without_inherited(&worker.topology.load(), &self.set, have)) {
-            // A position that was read at a replica may be a moment ahead of the primary's commits.
+            // Retry: a client position taken from a replica may be a moment ahead of the primary's commits.
             Err(error) if self.heard.elapsed() < ANSWER_TIME_MAX => {
                 return Err(Stop::Lost(error.to_string()));
             }

@@ -21,7 +21,7 @@ pub fn without_inherited(
         if it.is_clone {
             it.closed_at.clone()
         } else {
-            // A clone that was cancelled has left its transactions too.
+            // A cancelled clone may also have left transactions of the old replica set on the new one.
             it.closed_at.subtract(&it.opened_at)
         }
     };
@@ -61,7 +61,7 @@ pub fn check_moves(
     }
 }
 
-/// The moves of other keyspaces that the client has not reached, each with its position. The log has their changes too.
+/// The shard moves of other keyspaces in this log that the client has yet to reach, each with its GTID position.
 pub fn other_moves(
     snapshot: &RoutingSnapshot,
     (set, own): (&ReplicaSetName, &str),
@@ -94,10 +94,10 @@ pub fn other_moves(
     found
 }
 
-/// Ends a stream whose router has missed a move. Transaction `gtid` of `set` marks `schema` as an old copy there.
+/// Ends a stream if this router has missed a shard move: transaction `gtid` of `set` marks `schema` as moved away.
 ///
-/// The shard may move back later, and the client would then get those changes before the other replica set's earlier
-/// ones.
+/// If the shard later moved back, the client would get its new changes before the older ones that were made on the
+/// other replica set.
 pub fn check_old_copy(
     keyspace: &KeyspaceRoute,
     set: &ReplicaSetName,
@@ -132,7 +132,7 @@ pub(super) mod tests {
             .unwrap()
     }
 
-    /// The first shards go from `a` to `b`.
+    /// A test move of a keyspace's first shards from replica set `a` to `b`.
     pub fn handover() -> Handover {
         Handover {
             number: 1,

@@ -89,14 +89,14 @@ impl Past<'_> {
         let mut server = connect(&self.shared.access, &self.server).await?;
         let purged = ask_set(&mut server, "SELECT @@GLOBAL.gtid_purged").await?;
         let executed = ask_set(&mut server, "SELECT @@GLOBAL.gtid_executed").await?;
-        // The position of a keyspace also has the transactions of other replica sets.
+        // A keyspace stream's position includes GTIDs of other replica sets. Keep only those this server executed.
         let have = have.subtract(&have.subtract(&executed));
         let logged = have.subtract(&purged);
         let archived = have.subtract(&logged);
         Ok((logged, archived))
     }
 
-    /// Finds a branch that was in the prepared state at position `have`. Other branches found are added to `folder`.
+    /// Finds the XA branch that was prepared at position `have`. Other prepared branches are added to `folder`.
     pub async fn find(
         &self,
         xid: &[u8],

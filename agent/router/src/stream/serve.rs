@@ -171,7 +171,7 @@ impl Streamer<'_> {
         Ok(())
     }
 
-    /// Awaits `work`, a read from a source. The `ready` packets are sent before any wait, and when there are enough.
+    /// Awaits `work`, a binary log read. First sends the `ready` packets if it would block or the buffer is full.
     pub(super) async fn pull<T>(
         &mut self,
         ready: &mut Vec<u8>,
@@ -204,7 +204,7 @@ impl Streamer<'_> {
         }
     }
 
-    /// Sends the ready packets. While the client does not read, nor does the router: the server's log is the buffer.
+    /// Sends the ready packets. A slow client also stops the router's reading, so no events pile up in memory.
     pub async fn flush(&mut self, ready: &mut Vec<u8>) -> Result<(), Stop> {
         for part in std::mem::take(ready).chunks(WRITE_BYTES) {
             let limit = self.shared.client_write_time_max;

@@ -56,7 +56,7 @@ pub async fn ask_set(server: &mut Connection, sql: &str) -> Result<GtidSet, Stop
 
 /// Tracks the transactions that the primary has committed, which no failover can lose.
 ///
-/// A server dumps a transaction before any replica has acknowledged it, but an open primary commits it only afterwards.
+/// A primary sends a transaction to binary log readers before a replica acknowledges it, but commits only afterwards.
 pub struct Witness {
     primary: Connection,
     committed: GtidSet,

@@ -113,8 +113,8 @@ impl Streamer<'_> {
         Ok(row(&[&file, "4", "", "", &all.to_string()]))
     }
 
-    /// The server that answers the session's reads; chooses one if there is none yet. Another server's position may be
-    /// ahead of these reads, and the rows in between would be in neither the client's snapshot nor its stream.
+    /// The server that answers the session's reads; chooses one if needed. The binary log position must come from it:
+    /// another server may be ahead, and the rows in between would be in neither the client's snapshot nor its stream.
     fn reading_server(&mut self, set: &ReplicaSetName) -> Option<Endpoint> {
         let lease = self.state.lease.as_ref();
         if let Some(lease) =

@@ -1,4 +1,4 @@
-//! Remembers which tables online schema changes have switched. A snapshot names a table only while it is switching.
+//! Remembers which tables an online ALTER has swapped, because routing snapshots list a table only during the swap.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -7,7 +7,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 use vt_proto::routing::{KeyspaceRoute, RoutingSnapshot, RoutingVersion};
 
-/// Beyond this many remembered tables, a switch is recorded for its whole keyspace.
+/// Beyond this many remembered tables, an online ALTER's cut-over is recorded for the whole keyspace.
 const TABLES_MAX: usize = 4_096;
 /// A little less than the time that the copy engine gives open transactions before it locks the table.
 const GRACE: Duration = Duration::from_millis(250);
@@ -17,7 +17,7 @@ pub struct Alters(Mutex<SwitchedTables>);
 
 #[derive(Debug, Default)]
 struct SwitchedTables {
-    /// The routing version of the last switch, by keyspace and table. An empty table name means all tables.
+    /// The routing version of each table's last online ALTER, by keyspace and table. An empty name means all tables.
     switched: BTreeMap<(String, String), RoutingVersion>,
     held_since: BTreeMap<(String, String), Instant>,
 }
@@ -57,7 +57,7 @@ impl Alters {
         known.held_since = held_since;
     }
 
-    /// The keyspaces and tables that switched between these snapshots.
+    /// The (keyspace, table) pairs that an online ALTER swapped between the two routing snapshots.
     pub fn between(
         &self,
         before: &RoutingSnapshot,
@@ -71,7 +71,7 @@ impl Alters {
         newer.map(|it| it.0.clone()).collect()
     }
 
-    /// The tables that the copy engine may rename at any moment, even though transactions are open.
+    /// The tables that an online ALTER may swap at any moment, even though transactions are open.
     pub fn imminent(&self) -> Vec<(String, String)> {
         let known = self.lock();
         let due = known.held_since.iter().filter(|it| it.1.elapsed() >= GRACE);

@@ -62,7 +62,7 @@ pub(super) fn literal(xid: &Xid) -> String {
     Vec::from_iter(parts).join(",")
 }
 
-/// A query that opens a transaction's snapshot. Its row does not exist, so it waits for no lock at any isolation level.
+/// A query that opens a transaction's snapshot. It selects a row that does not exist, so it never waits for a lock.
 #[must_use]
 pub fn open_snapshot() -> String {
     format!("SELECT 1 FROM {SCHEMA}.{GATE} WHERE id = 0 LIMIT 1")
@@ -89,7 +89,7 @@ impl Transaction {
         )
     }
 
-    /// How a participant at `target` takes part in a transaction whose first participant is at `decider`.
+    /// Decides whether the connection to `target` joins as an XA branch. `decider` stores the commit decision.
     pub(super) fn role_at(
         &mut self,
         worker: &Worker,
@@ -174,7 +174,7 @@ pub(super) async fn end(worker: &Worker, state: &mut State) -> Result<(), Router
     run_step(worker, state, &sql).await.map(drop)
 }
 
-/// Commits a participant by itself, whether it is a branch or not.
+/// Commits one connection's transaction in one phase, with COMMIT or, for an XA branch, XA COMMIT ONE PHASE.
 pub(super) async fn commit_alone(worker: &Worker, state: &mut State) -> Result<(), RouterError> {
     end(worker, state).await?;
     let sql = match state.xid() {

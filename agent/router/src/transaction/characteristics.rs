@@ -47,7 +47,7 @@ impl Characteristics {
         }
         let before = self.at_start.replace(Rc::clone(settings));
         if before.is_some_and(|it| it.get(ISOLATION) != settings.get(ISOLATION)) {
-            // SET SESSION overrules an earlier choice for the next transaction.
+            // SET SESSION overrides the isolation level that SET TRANSACTION chose for the next transaction.
             self.chosen.retain(|it| !sets_level(it));
         }
     }

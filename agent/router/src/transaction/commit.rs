@@ -17,7 +17,7 @@ use crate::state::{Broken, State, TransactionEnd};
 
 const SYNTAX_ERROR: u16 = 1064;
 
-/// Who has sent the statement that commits.
+/// Who issued the committing statement: the client, or the router itself.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Committer {
     Client,
@@ -71,7 +71,7 @@ impl Transaction {
         }
     }
 
-    /// Chooses the commit protocol. Its indexes refer to `others` filtered by [`is_member`].
+    /// Chooses between one-phase and two-phase commit. Indexes in the result count only [`is_member`] participants.
     fn protocol(&self, own: &State) -> Protocol {
         if !self.may_be_atomic() {
             return Protocol::InTurn;
@@ -79,7 +79,7 @@ impl Transaction {
         let others = || self.others.iter().filter(|it| is_member(it));
         let must_be_atomic =
             others().any(|it| it.state.joined.as_ref().is_some_and(|it| it.must_be_atomic));
-        // A stored procedure may have ended the first transaction, and LOCK TABLES blocks access to the decision table.
+        // The commit decision row needs an open transaction (a procedure may have ended it) and no LOCK TABLES.
         let can_decide =
             (own.is_in_transaction() || !own.is_autocommit()) && !own.pins.has_table_locks;
         let first = own
@@ -246,7 +246,7 @@ impl Transaction {
         Ok(())
     }
 
-    /// Commits the side connections for lookups. If one fails, the client's transaction is rolled back.
+    /// Commits the separate transactions on lookup vindex tables. If one fails, the client's is rolled back.
     async fn commit_lookups(
         &mut self,
         worker: &Worker,
@@ -271,13 +271,13 @@ impl Transaction {
             self.release_others(worker);
             if let Ok(mut request) = internal::request(ROLLBACK.as_bytes(), own) {
                 request.target = own.lease_target();
-                // If this fails too, the connection is gone, and the transaction with it.
+                // Ignore a failed ROLLBACK: the connection is then lost, which also ends the transaction.
                 let _ = self
                     .roll_back(worker, own, &mut request, &mut Vec::new())
                     .await;
             }
             return Err(if is_unknown(&error) {
-                // Whatever became of the lookups, none of the client's rows is committed.
+                // Whether or not the lookup rows were committed, none of the client's rows is.
                 RouterError::TransactionLost {
                     replica_set: participant.replica_set.to_string(),
                 }
@@ -288,7 +288,7 @@ impl Transaction {
         Ok(())
     }
 
-    /// Commits the participants after the first, which `first` names if it wrote. On failure, later writers roll back.
+    /// Commits the other participants in turn; on failure, the rest roll back. `first` names the first if it wrote.
     async fn commit_others(
         &mut self,
         worker: &Worker,
@@ -369,7 +369,7 @@ fn is_unknown(error: &RouterError) -> bool {
     )
 }
 
-/// The error for the first writer's failed COMMIT. If that may have succeeded, it says that the others did not commit.
+/// The error for a failed COMMIT of the first writer. If its outcome is unknown, adds that the others did not commit.
 fn after_first_writer(
     own: &State,
     first: String,
@@ -389,7 +389,7 @@ fn after_first_writer(
     RouterError::FirstCommitUnknown { first, others }
 }
 
-/// Whether a request that may commit really will. This must be known first: a two-phase commit cannot be undone.
+/// Whether a statement such as SET autocommit will commit. Needed in advance: a two-phase commit cannot be undone.
 async fn commits(worker: &Worker, own: &mut State, request: &Request) -> Result<bool, RouterError> {
     if request.ends_transaction.is_some() {
         return request
@@ -418,7 +418,7 @@ async fn commits(worker: &Worker, own: &mut State, request: &Request) -> Result<
         b"0" | b"off" | b"false" => Some(false),
         _ => None,
     };
-    // If another assignment fails, a server commits nothing.
+    // In a SET with several assignments, MySQL commits nothing if another assignment fails.
     if assignments.len() > 1 && values.any(|it| is_on(it) != Some(false)) {
         return Err(CommitError::NotAlone.into());
     }
@@ -430,7 +430,7 @@ async fn commits(worker: &Worker, own: &mut State, request: &Request) -> Result<
         String::from_utf8_lossy(value)
     );
     let rows = rows_of_step(worker, own, &query).await?.rows;
-    // MySQL refuses any other value, and commits nothing.
+    // Only a value that turns autocommit on commits. MySQL refuses invalid values and commits nothing.
     Ok(rows
         .iter()
         .flatten()

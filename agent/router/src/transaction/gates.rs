@@ -15,9 +15,9 @@ use crate::backend::{Target, Worker, internal, settle};
 use crate::error::{CommitError, LOCK_WAIT_TIMEOUT, RouterError};
 use crate::state::State;
 
-/// The timeout for locking a gate row, and again for branches prepared before that to end. Commits wait meanwhile.
+/// The timeout for locking the row that blocks atomic commits, and again for already prepared XA branches to end.
 const WAIT_MAX: Duration = Duration::from_secs(2);
-/// The `wait_timeout` of a gate's connection. After it, the server releases the lock of a router that hangs.
+/// The `wait_timeout` of the connection that blocks atomic commits, so that a hung router's lock is released.
 const SILENCE_SECONDS_MAX: u64 = 5;
 const PAUSE: Duration = Duration::from_millis(1);
 
@@ -29,7 +29,7 @@ impl Transaction {
         own: &mut State,
         mut targets: Vec<Target>,
     ) -> Result<(), RouterError> {
-        // Lock no gates on replicas: they apply the parts of a commit at their own pace, regardless of locks.
+        // Block commits only on primaries: replicas apply a commit's parts at their own pace, regardless of locks.
         targets.retain(|_| own.lease.as_ref().is_some_and(|it| it.place.is_primary()));
         targets.sort_by(|one, other| one.replica_set.cmp(&other.replica_set));
         let mut gates = Vec::from_iter(targets.iter().map(|_| gate(worker, own)));
@@ -73,7 +73,7 @@ impl Transaction {
         {
             run_step(worker, state, &open_snapshot()).await?;
         }
-        // If ROLLBACK succeeds, the connection never lost its lock. That helps only if its server is still the primary.
+        // A successful ROLLBACK proves that the lock was held throughout. The server must also still be the primary.
         for gate in gates {
             run_step(side, gate, "ROLLBACK").await?;
             let place = gate.lease.as_ref().map(|it| &it.place);
@@ -101,8 +101,8 @@ fn gate(worker: &Worker, own: &State) -> State {
     state
 }
 
-/// Waits for the branches that are prepared now: a commit or failover can release a gate before all branches have
-/// ended. Branches that appear later belong to commits that write to only one of the locked replica sets.
+/// Waits for the XA branches that are prepared now: the lock that blocks atomic commits can be free before their
+/// branches end. Branches that appear later belong to commits that write to only one of the locked replica sets.
 async fn wait_for_branches(
     worker: &Worker,
     gate: &mut State,

@@ -46,13 +46,13 @@ impl Transaction {
         request.lock = sql
             .and_then(|it| LockChange::of(it, &state.common.lex))
             .map(Box::new);
-        // In a sharded keyspace, a statement with tables has the target of its plan.
+        // In a sharded keyspace, a statement that uses tables already has a target shard from its plan.
         let is_sharded = has_trait && worker.catalog_for(state, &[], false).is_some();
         let statement = request.prepared.map(PreparedUse::id);
         let statement = statement.and_then(|id| state.statements.get(&id));
         let is_unplanned = is_sharded && statement.is_some_and(|it| it.over_shards.is_none());
         if request.lock.is_some() || is_unplanned {
-            // This target only says where the session's connection is, so it must not route the lock.
+            // The target was only the current server of the session's connection, and must not route the lock.
             request.target = None;
         }
         let has_no_tables = request.lock.is_some()
@@ -71,7 +71,7 @@ impl Transaction {
         Ok(true)
     }
 
-    /// Runs a request on the second connection, which the session keeps while it may hold a lock there.
+    /// Runs a request on the session's extra connection for GET_LOCK(), which is kept while it may hold a lock.
     pub(super) async fn run_at_lock_holder(
         &mut self,
         worker: &Worker,
@@ -113,7 +113,7 @@ impl Transaction {
     }
 }
 
-/// Whether the session's connection must stay at another replica set than the one that has its keyspace's locks.
+/// Whether the session's connection is pinned to a replica set other than the one for its keyspace's named locks.
 fn is_bound_away_from_locks(worker: &Worker, state: &State) -> bool {
     let snapshot = worker.topology.load();
     // Locks that the session already holds on this connection must be released on it.

@@ -24,13 +24,13 @@ use crate::state::State;
 
 /// The requests for one replica set. They run one after the other on its connection.
 struct Lane {
-    /// `None`: the session's own connection.
+    /// The index of the participant whose connection runs the requests. `None`: the session's own connection.
     participant: Option<usize>,
     joining: Joining,
     requests: Vec<(Request, Feed)>,
 }
 
-/// What the lanes of one statement share.
+/// The state shared by the concurrent reads of one statement, one per replica set.
 struct Run<'a> {
     worker: &'a Worker,
     process: &'a Process,
@@ -212,7 +212,7 @@ impl Run<'_> {
     /// Keeps the first failure, unless a later one has ended the transaction or the session.
     fn fail(&self, failure: Failure) {
         let failure = match failure {
-            // The client has received none of that part's packets directly, so this is a plain error.
+            // No packet of the partial result was sent directly to the client, so this is a plain error.
             Failure::AnswerAfterPart(error, _) => Failure::Answer(error),
             failure => failure,
         };

@@ -17,7 +17,7 @@ use crate::backend::sink::Sink;
 use crate::backend::{Failure, PreparedUse, Request, Target, Worker, internal, settle, single};
 use crate::state::{Joined, State, Xa};
 
-/// Lookups use READ COMMITTED: with gap locks, two sessions that look up new values would deadlock on inserting them.
+/// Lookup vindex transactions use READ COMMITTED: with gap locks, two sessions inserting new values would deadlock.
 const BEGIN_LOOKUPS: [&[u8]; 2] = [
     b"SET TRANSACTION ISOLATION LEVEL READ COMMITTED",
     b"START TRANSACTION",
@@ -38,7 +38,7 @@ pub(super) struct Participant {
     pub replica_set: Rc<ReplicaSetName>,
     /// The participant has its own transaction, apart from the client's: for consistent lookups or uncommitted reads.
     pub is_side_connection: bool,
-    /// The participant is for [`Lookups::Uncommitted`], and has nothing to commit.
+    /// The connection only reads uncommitted rows ([`Lookups::Uncommitted`]), and has nothing to commit.
     pub reads_uncommitted: bool,
     pub state: State,
 }
@@ -67,7 +67,7 @@ impl Transaction {
         is_elsewhere.then(|| self.participant_at(own, target))
     }
 
-    /// Whether lookups use a side connection. Not in an XA transaction, which stays on one server, lookups included.
+    /// Whether lookup vindex statements use a separate connection. Never in an XA transaction: it stays on one server.
     fn uses_side_connection(&self, own: &State) -> bool {
         self.lookups != Lookups::Outside && own.is_in_transaction() && own.pins.xa == Xa::None
     }
@@ -94,7 +94,7 @@ impl Transaction {
         })
     }
 
-    /// How the participant with this index joins the open transaction. `first` is where the first participant is.
+    /// The statements with which participant `index` joins the transaction. `first` is the first one's replica set.
     pub(super) fn joining(
         &mut self,
         worker: &Worker,
@@ -164,7 +164,7 @@ impl Transaction {
         sink: &mut Sink<'_>,
         request: &mut Request,
     ) -> Result<Summary, Failure> {
-        // MySQL refuses DDL in an XA transaction, where it would commit any other.
+        // Commit the XA branch first: DDL implicitly commits an ordinary transaction, but MySQL refuses it in XA.
         let commits = request.traits.contains(Traits::IMPLICIT_COMMIT);
         let state = &mut self.others[index].state;
         if commits && state.is_in_transaction() && state.xid().is_some() {
@@ -198,7 +198,7 @@ impl Transaction {
         result
     }
 
-    /// After a statement, which may have ended with a server's `error`: if one participant has lost its part, all roll back.
+    /// After a statement, rolls back on all servers if one lost its transaction. `error` is the statement's error.
     pub(super) async fn spread_loss(
         &mut self,
         worker: &Worker,
@@ -212,13 +212,13 @@ impl Transaction {
         if own.broken.is_some() {
             self.release_others(worker);
         } else if error == Some(error_code::LOCK_DEADLOCK) {
-            // If this fails too, the connection is gone, and the transaction with it.
+            // Ignore a failed ROLLBACK: the connection is then lost, which also ends the transaction.
             let _ = internal::run_here(worker, own, ROLLBACK.as_bytes()).await;
             self.release_others(worker);
         }
     }
 
-    /// Releases the connections for uncommitted reads, or a job queue's worker would hold two until its job ends.
+    /// Releases the READ UNCOMMITTED connections early, so that a long transaction does not hold extra connections.
     pub fn release_uncommitted(&mut self, worker: &Worker) {
         self.last = None;
         self.others.retain_mut(|participant| {
@@ -257,7 +257,7 @@ pub(super) fn lend(own: &mut State, other: &mut State, request: &Request) {
     other.statements.extend(statement);
 }
 
-/// Runs the `joining` statements where the request will run, unless a transaction is open there.
+/// Begins the transaction, with the `joining` statements, on the request's server unless one is open there.
 pub(super) async fn join(
     worker: &Worker,
     state: &mut State,

@@ -60,7 +60,7 @@ impl Transaction {
         BeforeStatement { writer }
     }
 
-    /// After the attempt to roll a failed statement back. If that failed too, all is rolled back: half a statement must not commit.
+    /// Call after undoing a failed statement. If the undo failed, rolls back the whole transaction, so no half commits.
     pub fn after_undo(
         &mut self,
         worker: &Worker,

@@ -56,7 +56,7 @@ impl Start {
         all
     }
 
-    /// The router has opened the snapshots of a transaction that it began without one.
+    /// Records that the router has opened consistent snapshots for a transaction that it began without them.
     pub(super) fn note_snapshot(&mut self) {
         (self.has_snapshot, self.opens_later) = (true, false);
     }
@@ -111,7 +111,7 @@ impl Transaction {
         self.start.has_snapshot && self.is_unused(own)
     }
 
-    /// Restarts an unused transaction without its snapshot, at `target` unless the session is bound to its connection.
+    /// Restarts a transaction that has used no keyspace, without a snapshot; at `target` unless the session is pinned.
     pub async fn restart_unused(
         &mut self,
         worker: &Worker,
@@ -153,7 +153,7 @@ impl Transaction {
             || others.any(|it| *it.replica_set == *set)
     }
 
-    /// Updates `start` after each request. `was_unused`: before it there was no transaction, or an unused one.
+    /// Records after each request how the transaction began. `was_unused`: no keyspace had been used in it before.
     pub(super) fn note_start(
         &mut self,
         worker: &Worker,
@@ -195,7 +195,7 @@ impl Transaction {
         }
     }
 
-    /// Moves an unused transaction to the replica set that the request needs.
+    /// Moves a transaction that has not used any keyspace yet to the replica set that the request needs.
     pub(super) async fn move_unused(
         &mut self,
         worker: &Worker,
@@ -228,7 +228,7 @@ impl Transaction {
     }
 }
 
-/// Whether an unused transaction must move for this request. Variables, locks and cursors keep it on its connection.
+/// Whether a still empty transaction must move to another server for this request. Session state or cursors prevent it.
 fn must_move(worker: &Worker, state: &State, request: &Request) -> bool {
     let snapshot = worker.topology.load();
     let kept_for = state.kept_for();
@@ -242,7 +242,7 @@ fn must_move(worker: &Worker, state: &State, request: &Request) -> bool {
     }
 }
 
-/// Runs a statement of the router's own where `request` will run.
+/// Runs an internal statement on the server that `request` will go to.
 async fn run_beside(
     worker: &Worker,
     state: &mut State,

@@ -26,10 +26,10 @@ use crate::state::{State, Xa};
 
 /// MySQL's XAER_NOTA: another connection has committed or rolled back the branch, or is doing so.
 const UNKNOWN_XID: ErrorCode = 1397;
-/// How long to wait for the receipt of a branch that another connection is committing.
+/// How long to wait for the row that proves an XA branch committed, while another connection is committing it.
 const RECEIPT_WAIT_SECONDS: &str = "5";
 
-/// What the rounds of one commit share.
+/// The plan of one two-phase commit: its id, its rounds of steps, and the replica sets that prepare a branch.
 pub(super) struct Plan {
     pub id: CommitId,
     pub rounds: Vec<Round>,
@@ -117,7 +117,7 @@ impl Transaction {
         }
     }
 
-    /// Runs every step of a round to its end. Returns the first failure, unless a later one is more severe.
+    /// Runs all steps of one round of a two-phase commit. Returns the first failure, unless a later one is worse.
     async fn run_round(
         &mut self,
         worker: &Worker,
@@ -221,8 +221,8 @@ async fn end_prepared(worker: &Worker, state: &mut State, verb: &str) -> Result<
     let xid = state.xid().map(literal).unwrap_or_default();
     let mut request = step(&format!("XA {verb} {xid}"), state)?;
     request.traits = Traits::XA_OVER;
-    // The server has detached the branch. Outside a transaction the statement would be held during a switchover, which
-    // itself waits for this branch.
+    // After XA PREPARE the server reports no transaction. Pretend there is one, or this statement would wait for a
+    // switchover that is itself waiting for this branch.
     state.status = state.status.with(ServerStatus::IN_TRANSACTION);
     let done = internal::run(worker, state, &mut request).await;
     state.status = state.status.without(ServerStatus::IN_TRANSACTION);
@@ -269,7 +269,7 @@ async fn commit_prepared(worker: &Worker, state: &mut State, xid: &Xid) -> Resul
     }
 }
 
-/// Whether the branch's receipt row exists. Uses the router's own account, because users cannot read that table.
+/// Whether the row that proves an XA branch committed exists. Uses the router's account: users cannot read the table.
 async fn has_receipt(
     worker: &Worker,
     branch: &State,

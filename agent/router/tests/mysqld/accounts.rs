@@ -49,7 +49,7 @@ async fn make_account(server: &Mysqld, router: &TestRouter, name: &str) {
 /// Starts a statement as this user, and returns once it is waiting for the user's server account.
 async fn ask_early(router: &TestRouter, name: &str) -> JoinHandle<Result<Option<String>, Error>> {
     let mut onlooker = router.connect().await;
-    // The driver would ask the server for these two while it connects.
+    // Set both options, or the driver would query the server for them while it connects.
     let options = router
         .options("shop")
         .user(Some(name))
@@ -67,7 +67,7 @@ async fn ask_early(router: &TestRouter, name: &str) -> JoinHandle<Result<Option<
     asking
 }
 
-/// The agent may never create the account for rights that the user had only briefly.
+/// The user's rights change while a statement waits. The agent may never create an account for the old rights.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_waiting_statement_logs_in_with_the_newest_rights() {
     let (server, router) = start().await;
@@ -192,7 +192,7 @@ async fn put_back(admin: &mut Conn, router: &TestRouter, epoch: u64, lineage: u6
     assert!(router.topology.publish(snapshot));
 }
 
-/// The user has no right to read the rows that already use these numbers.
+/// The sequence must skip values that existing rows use, even though the user may not read those rows.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_restored_sequence_skips_numbers_that_rows_already_use() {
     let (server, router) = start().await;

@@ -144,7 +144,7 @@ async fn a_malformed_attribute_cannot_hide_sql_from_the_router() {
     let router = TestRouter::start(&server, |_| {});
     router.keep(&[KeptUser::new("app", &[("shop", "read")])]);
     let port = router.handle.local_address().port();
-    // A two-byte length, although the length of a date has only one byte.
+    // The length is sent in two bytes, although MySQL reads only one length byte for a date.
     let padded = format!("\u{0}{HIDDEN} -- {}DO 1", " ".repeat(246 - HIDDEN.len()));
     for (kind, value) in [
         // The types YEAR, INT24, NULL, and TINY with an invalid flag byte.

@@ -163,7 +163,7 @@ async fn a_load_balancer_names_the_client(server: &Mysqld) {
     let refused = r#"outcome="failed" error=1043 user="" client=127.0.0.1:"#;
     assert_lines(&audited.text().await, &[named, named, refused]);
 
-    // From any other address a header is just a malformed handshake.
+    // A PROXY header from an address that is not a trusted proxy is treated as a malformed handshake.
     let audited = Audited::start(server, &[], "192.0.2.1");
     let mut client = RawClient::open(audited.router.handle.local_address().port(), NEW);
     client.read_packet().unwrap();

@@ -37,10 +37,10 @@ struct Case {
 }
 
 struct ScriptStep {
-    /// The line number in the corpus, from 1.
+    /// The line number in `differential.txt`, from 1.
     line: usize,
     text: &'static str,
-    /// Why the answers differ, if they must.
+    /// The reason why the router's response must differ from the server's. `None` if they must be equal.
     differs: Option<&'static str>,
 }
 
@@ -50,7 +50,7 @@ impl ScriptStep {
     }
 }
 
-/// Reads the corpus: `== NAME` begins a case, `~ REASON` belongs to the command above it.
+/// Parses `differential.txt`: `== NAME` begins a case, and `~ REASON` marks the command above as expected to differ.
 fn cases() -> Vec<Case> {
     let mut cases: Vec<Case> = Vec::new();
     for (number, line) in CORPUS.lines().enumerate() {
@@ -88,7 +88,7 @@ impl Side {
         }
     }
 
-    /// Carries out a line of the corpus; returns the packets of its answer.
+    /// Runs one line of `differential.txt`, and returns the packets of the response.
     fn carry_out(&mut self, text: &str) -> Vec<u8> {
         let Some(command) = text.strip_prefix('!') else {
             return self.query(&unescape(text));

@@ -1,5 +1,5 @@
-//! TLS between the router and servers. On one host the router uses it only if the server requires it, so these servers
-//! do.
+//! Tests TLS between the router and MySQL. On one host the router uses TLS only if the server requires it, so the test
+//! servers set `require_secure_transport`.
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt;

@@ -13,7 +13,7 @@ use vt_wire::scanner::Answer;
 use crate::raw::{NEW, RawClient};
 use crate::server::{Mysqld, TestRouter, code, snapshot};
 
-/// Longer than any of these tests waits when all goes well.
+/// A timeout that no wait in these tests reaches unless something hangs.
 const PATIENCE: Duration = Duration::from_secs(20);
 
 async fn count(connection: &mut Conn) -> i64 {
@@ -120,7 +120,7 @@ async fn connections_to_servers_use_tcp_keepalive() {
         timer.starts_with(KEEPALIVE_TIMER)
     };
     let asked = timeout(PATIENCE, async {
-        // The socket shows another timer until the last data sent has been acknowledged.
+        // `/proc/net/tcp` shows the keepalive timer only after the last data sent has been acknowledged.
         while !is_asked() {
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
@@ -264,7 +264,7 @@ async fn writes_are_throttled_shortly_before_a_switchover() {
     );
 }
 
-/// Otherwise all sessions would log in to the new primary at once, and writes would wait for that.
+/// Without connections opened in advance, all sessions would log in to the new primary at once and delay writes.
 #[tokio::test]
 async fn connections_to_the_next_primary_are_opened_before_a_switchover() {
     let (old, new) = (Mysqld::start().await, Mysqld::start().await);

@@ -53,7 +53,7 @@ async fn statements_stop_waiting_for_a_hanging_primary_that_was_replaced() {
     timeout(PATIENCE, read).await.unwrap();
 }
 
-/// Otherwise each idle connection to the old primary would be tried in turn, for several seconds each.
+/// Trying each idle connection to the old primary in turn would take several seconds per connection.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "make long SUITE=servers"]
 async fn idle_connections_to_a_replaced_hanging_primary_are_not_all_tried() {
@@ -85,6 +85,6 @@ async fn idle_connections_to_a_replaced_hanging_primary_are_not_all_tried() {
     let next = snapshot(2, 2, Serving, Some(new.endpoint()), &[]);
     assert!(router.topology.publish(next));
     assert_eq!(app.read_answer(Answer::Results).0.error, None);
-    // That is enough time to try only one connection.
+    // Three seconds are enough to try only one hanging connection.
     assert!(before.elapsed() < Duration::from_secs(3));
 }

@@ -208,7 +208,7 @@ async fn a_connection_left_in_information_schema_cannot_read_the_process_list() 
     router.keep(&[KeptUser::new("reader", &grants)]);
     let reader = router.options("stock").user(Some("reader"));
     let mut session = Conn::new(reader).await.unwrap();
-    // The variable keeps the connection, which was in `stock`.
+    // The user variable pins the session to its server connection, whose schema was `stock`.
     run(&mut session, &["SET @kept = 1", "USE shop"]).await;
     let named = "SELECT name FROM stock.product";
     for table in ["processlist", "`PROCESSLIST`", "innodb_trx"] {

@@ -11,7 +11,7 @@ use vt_wire::scanner::Answer;
 use crate::raw::{NEW, RawClient};
 use crate::server::{KeptUser, Mysqld, TestRouter, code};
 
-/// More sessions than one server connection keeps prepared statements.
+/// The number of sessions. It exceeds the number of prepared statements that one server connection caches.
 const SESSIONS: i64 = 150;
 
 /// How many statements a server has prepared since it started.
@@ -160,7 +160,7 @@ async fn long_data_belongs_to_one_execution_only() {
     let mut user = KeptUser::new("app", &[("*", "read")]);
     user.statements_per_second_max = Some(1);
     router.keep(&[user]);
-    // Repeat until one is refused: on a slow machine a second may pass between two executions.
+    // Repeat until the rate limit refuses one: on a slow machine a second may pass between two executions.
     let refused = std::iter::repeat_with(|| execute(&mut client)).find_map(|error| error);
     assert_eq!(refused, Some(USER_LIMIT_REACHED));
     router.keep(&[KeptUser::new("app", &[("*", "read")])]);

@@ -439,7 +439,7 @@ async fn a_client_that_does_not_read_releases_its_server_connection() {
     assert!(taken < 90_000_000, "{taken}");
 }
 
-/// Also covers TLS and compression, whose buffered bytes would block a close, and the router's own responses.
+/// Also tests TLS and compression (unsent buffered bytes could block the close) and the router's own responses.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_client_that_does_not_read_is_disconnected() {
     let server = Mysqld::start().await;
@@ -486,7 +486,7 @@ async fn partial_commands_of_all_clients_share_one_memory_limit() {
     let length = &u32::to_le_bytes(6 << 20)[..3];
     let server = Mysqld::start().await;
     one_budget(&server, NEW, &[length, &[0, 3]].concat()).await;
-    // The same in a compressed frame, which cannot be used until it is complete.
+    // Repeat the check with a compressed frame, which also is buffered until it is complete.
     let compressed = NEW.with(Capabilities::COMPRESS);
     one_budget(&server, compressed, &[length, &[0, 0, 0, 1]].concat()).await;
 }

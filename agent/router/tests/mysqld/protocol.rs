@@ -140,7 +140,7 @@ fn cursor(client: &mut RawClient) {
     );
 }
 
-/// Sends a parameter in pieces.
+/// Sends a parameter in pieces, with COM_STMT_SEND_LONG_DATA.
 fn long_data(client: &mut RawClient, capabilities: Capabilities) {
     let (_, wire) = client.command(
         CommandByte::STMT_PREPARE,
@@ -241,7 +241,7 @@ async fn resultset_metadata_none_affects_only_its_own_session() {
     };
     sparing.query("SET resultset_metadata = NONE");
     for id in ["1", "2"] {
-        // Before the other session uses the connection, the router reads this one's insert id, with no column metadata.
+        // Before another session gets the connection, the router reads LAST_INSERT_ID(), here without metadata.
         sparing.query("INSERT INTO product (name) VALUES ('chair')");
         assert_eq!(names(&mut other), [b"seven"]);
         let last = value(&mut sparing, able, "SELECT LAST_INSERT_ID()");

@@ -156,7 +156,7 @@ async fn the_primary_answers_a_read_if_the_replica_lacks_the_sessions_write() {
     }
     app.query_drop("USE `shop@rdonly`").await.unwrap();
     assert_eq!(code(app.query_drop(WHO).await), 9007, "there is none");
-    // A session with state on a replica that lacks its write gets an error: neither server may answer.
+    // A session pinned to a replica that lacks its write gets an error: the primary lacks its session state.
     let mut bound = connect(&router, "shop").await;
     bound.query_drop(INSERT).await.unwrap();
     for statement in ["USE `shop@replica`", "SET @kept = 1"] {
@@ -375,7 +375,7 @@ async fn position(session: &mut Conn) -> String {
     status.unwrap().4
 }
 
-/// A connector asks for a position and then reads its snapshot. One replica is busy, and `late` lacks a row.
+/// Checks that the GTID position a connector gets is not ahead of its reads. The replica `late` lacks a row.
 async fn a_position_is_never_ahead_of_the_reads(pair: &Pair, late: &Mysqld, router: &TestRouter) {
     let mut admin = pair.primary.admin().await;
     let password = stream_password("router-password");
@@ -434,7 +434,7 @@ async fn clients_get_gtids_only_if_they_enable_session_track_gtids() {
     }
 }
 
-/// A session's `session_track_system_variables` is lost with its connection, like all state that only that holds.
+/// `session_track_system_variables` is stored only on the server connection, so it is lost when that is lost.
 #[tokio::test]
 async fn a_lost_connection_resets_the_tracked_variables_to_the_default() {
     const SESSION_STATE_LOST: u16 = 9003;
@@ -457,7 +457,7 @@ async fn a_lost_connection_resets_the_tracked_variables_to_the_default() {
     assert_eq!(told(&mut app), 0);
 }
 
-/// Clients must not notice it when the router waits for the session's writes between two statements.
+/// The router's internal wait for replication between two statements must not overwrite FOUND_ROWS() or warnings.
 #[tokio::test]
 async fn found_rows_and_warnings_of_a_replica_read_stay_available() {
     let pair = Pair::start().await;
@@ -485,7 +485,7 @@ async fn found_rows_and_warnings_of_a_replica_read_stay_available() {
     }
 }
 
-/// This holds however the previous statement names its tables, and whatever the router answered itself since.
+/// Checks FOUND_ROWS() and ROW_COUNT() after qualified and unqualified names, and after router-answered statements.
 #[tokio::test]
 async fn row_counts_come_from_the_server_that_ran_the_last_statement() {
     const FOUND: &str = "SELECT FOUND_ROWS()";

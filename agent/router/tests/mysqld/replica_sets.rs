@@ -1,4 +1,4 @@
-//! Tools in a cluster of two replica sets. `shop` is on the first, `stock` on the second, and `spread` on both.
+//! Tests client tools on two replica sets: keyspace `shop` is on the first, `stock` on the second, `spread` on both.
 
 use std::sync::Arc;
 
@@ -202,7 +202,7 @@ async fn number(session: &mut Conn, sql: &str) -> Option<i64> {
     row.unwrap()
 }
 
-/// The first session's transaction is at the second replica set, and the other session has none.
+/// Checks that GET_LOCK() excludes a session without a transaction while the holder's is on the second replica set.
 async fn a_named_lock_has_one_holder(router: &TestRouter) {
     for (database, table) in [("spread", "product"), ("", "stock.product")] {
         let (mut first, mut other) = (

@@ -357,7 +357,7 @@ async fn rollback_of_a_lost_transaction_succeeds() {
     assert_eq!(one::<i32>(&mut app, "SELECT 7").await, 7);
 }
 
-/// Otherwise the statements after a lost connection would each be committed.
+/// If the router forgot `autocommit = 0`, each statement after a lost connection would be committed at once.
 #[tokio::test]
 async fn autocommit_stays_off_for_a_client_that_does_not_track_it() {
     const SESSION_STATE_LOST: u16 = 9003;

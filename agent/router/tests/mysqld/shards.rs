@@ -113,7 +113,7 @@ impl Testbed {
     }
 }
 
-/// The line of the metric whose name contains this.
+/// The first line of the router's metrics that contains `name`.
 fn metric(router: &TestRouter, name: &str) -> String {
     let mut text = String::new();
     prometheus_client::encoding::text::encode(&mut text, &router.registry).unwrap();
@@ -258,7 +258,7 @@ async fn names_and_sizes(bed: &mut Testbed) {
 
 async fn prepared_statements(bed: &mut Testbed) {
     let select = "SELECT name FROM product WHERE id = ?";
-    // Cached plans expire every few seconds, which may happen during one of the rounds.
+    // Cached plans expire every few seconds, so one of the five attempts may have to plan again.
     let mut rounds_without_planning = 0;
     for _ in 0..5 {
         let before = bed.plans_made();
@@ -289,7 +289,7 @@ async fn prepared_statements(bed: &mut Testbed) {
     );
 }
 
-/// Joins an unsharded table before and after an ALTER. Its rows go to the second server with the router's column list.
+/// Joins an unsharded table before and after an ALTER. The router copies its rows using a cached column list.
 async fn changed_unsharded_table(bed: &mut Testbed) {
     let join = "SELECT * FROM product p JOIN shop.rate r WHERE p.id IN (4, 6) ORDER BY p.id";
     for change in [
@@ -333,7 +333,7 @@ async fn long_orders(bed: &mut Testbed) {
         .map(|id| format!("({id},{},{})", names[id % 6], id % 97))
         .collect();
     let insert = format!("INSERT INTO product VALUES {}", rows.join(","));
-    // With its sort key, a binary row of six columns has one more byte of NULL bits.
+    // The sort key that the router adds is a seventh column, so the binary row's NULL bitmap grows by one byte.
     let select = "SELECT id, name, amount, 1, NULL, 2 FROM product ORDER BY name DESC, amount, id";
     bed.same(&[&insert, "BEGIN", select, "COMMIT"]).await;
     let found: Vec<Row> = bed.spread.exec(select, ()).await.unwrap();

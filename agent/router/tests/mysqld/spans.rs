@@ -191,7 +191,7 @@ async fn a_span_records_the_time_spent_waiting_for_the_primary() {
     };
     let told = attributes(&span);
     let waited = |what: &str| Duration::from_micros(told[what].parse().unwrap());
-    // The statement came a moment after the wait began.
+    // Allow for half of the time: the statement was sent a moment after the primary became unavailable.
     assert!(
         waited("vitrail.wait.primary_us") > HELD_TIME / 2,
         "{told:?}"

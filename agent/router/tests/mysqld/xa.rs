@@ -90,7 +90,7 @@ async fn xa_start_fails_if_its_owner_cannot_be_recorded() {
     assert!(router.topology.publish(newer));
     let (mut app, mut admin) = (router.connect().await, server.admin().await);
     let empty = "XA START 'a'; XA END 'a'; XA ROLLBACK 'a'";
-    // An older tablet has no table of owners.
+    // Without the table that records XA owners, as on a tablet of an older version, XA START succeeds.
     app.query_drop(empty).await.unwrap();
 
     let create =

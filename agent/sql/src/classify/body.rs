@@ -13,7 +13,7 @@ use crate::statement::{Kind, Show, Statement};
 use crate::token::{Span, TokenKind};
 use crate::traits::Traits;
 
-/// The deepest tracked parentheses. Deeper ones share the last bit, so it is unknown whether a name there is a table.
+/// The deepest nesting of parentheses that the bit masks track. Deeper down, table names cannot be recognised.
 const DEPTH_TRACKED_MAX: u32 = 63;
 /// The most schema names in a statement. The message of `Unsupported::TooLarge` repeats this number.
 const SCHEMAS_MAX: usize = 1_000_000;
@@ -26,7 +26,7 @@ enum Expected {
     Schema,
 }
 
-/// A name being read: how many parts so far, and what was expected where it began.
+/// A dotted name being read: its first part, its number of parts so far, and the kind of name expected there.
 #[derive(Debug, Clone, Copy)]
 struct Name {
     first: Span,
@@ -288,17 +288,17 @@ impl<'a> Scanner<'a> {
             b':' if self.previous_kind == TokenKind::UserVariable => {
                 self.traits |= Traits::ASSIGNS_USER_VARIABLE;
             }
-            // `RENAME = a.b` and `UNION = (a.b)`
+            // A table name follows in `RENAME = a.b` and `UNION = (a.b)`.
             b'=' if matches!(self.previous, Keyword::Rename | Keyword::Union) => {
                 self.expected = Expected::Table;
             }
-            // `{ OJ a LEFT JOIN b }` and the dots inside names.
+            // Keep expecting a table name after the `{` of `{ OJ a LEFT JOIN b }`, and after a dot inside a name.
             b'{' | b'.' => {}
             _ => self.expected = Expected::Nothing,
         }
     }
 
-    /// Functions count only when a parenthesis follows their name.
+    /// Adds the traits of a function such as GET_LOCK(). Called at `(`, since the word alone is not a call.
     fn function_traits(&mut self) {
         self.traits |= match self.previous {
             Keyword::GetLock => Traits::ADVISORY_LOCK,
@@ -481,11 +481,11 @@ impl<'a> Scanner<'a> {
             K::Update | K::Delete if !matches!(self.previous, K::For | K::Key | K::On) => {
                 self.open_list();
             }
-            // `ON DUPLICATE KEY UPDATE`
+            // The UPDATE of `ON DUPLICATE KEY UPDATE` is followed by columns, not tables.
             K::Update if self.previous == K::Key => self.close_list(),
             // `DELETE FROM a USING b.c AS a`. No other USING is followed by a name with a dot.
             K::Table | K::Using => self.open_list(),
-            // `CACHE INDEX a, b.c IN d` and `LOAD INDEX INTO CACHE a, b.c`
+            // A list of tables follows in `CACHE INDEX a, b.c IN d` and `LOAD INDEX INTO CACHE a, b.c`.
             K::Index | K::Cache if matches!(self.head.kind, Kind::Maintenance) => self.open_list(),
             // Inside a query, TABLES and VIEW are ordinary names.
             K::Tables | K::View if self.selecting & bit == 0 => self.open_list(),
@@ -577,7 +577,7 @@ impl<'a> Scanner<'a> {
         }
     }
 
-    /// SHOW TABLES FROM schema; SHOW COLUMNS FROM table FROM schema.
+    /// Handles FROM or IN of a SHOW, as in `SHOW TABLES FROM schema` and `SHOW COLUMNS FROM table FROM schema`.
     fn show_source(&mut self) {
         self.show_sources += 1;
         let names_table = matches!(self.head.kind, Kind::Show(Show::Columns | Show::Index));

@@ -14,7 +14,7 @@ pub(super) fn head(first: Keyword, cursor: &mut Cursor<'_>) -> Head {
     if first == Keyword::Truncate {
         return ddl();
     }
-    // TEMPORARY counts only here. Further on it may be the name of a definer.
+    // TEMPORARY is a keyword only right after the verb. Later in the statement it may be a definer's name.
     if cursor.accept(Keyword::Temporary) {
         return Head::with(Kind::Ddl, Traits::TEMPORARY_TABLE);
     }

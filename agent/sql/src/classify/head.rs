@@ -98,7 +98,7 @@ fn load(cursor: &mut Cursor<'_>) -> Head {
     Head::of(Kind::LoadData { local })
 }
 
-/// Whether `VALUE FROM sequence` or `5 VALUES FROM sequence` is all that follows.
+/// Whether the rest is `VALUE FROM sequence` or `5 VALUES FROM sequence`, as in Vitess' `SELECT NEXT`.
 pub(super) fn takes_numbers(cursor: Cursor<'_>) -> bool {
     let mut cursor = cursor.of_one_statement();
     let has_count = cursor.next().is_some_and(|item| match item.kind {

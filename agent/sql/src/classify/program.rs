@@ -4,11 +4,11 @@ use crate::cursor::Item;
 use crate::keyword::Keyword;
 use crate::token::TokenKind;
 
-/// Follows the blocks of a CREATE PROCEDURE, FUNCTION, TRIGGER or EVENT from its first token on.
+/// Tracks the nesting of blocks in a CREATE PROCEDURE, FUNCTION, TRIGGER or EVENT, token by token.
 #[derive(Debug, Default)]
 pub(super) struct Blocks {
     depth: u32,
-    /// The token before was END: the word that follows names what ends.
+    /// The previous token was END, so the next word may be the IF, CASE or LOOP that it closes.
     after_end: bool,
     /// A statement may begin here.
     at_start: bool,

@@ -7,7 +7,7 @@ use crate::statement::{Flush, Kill, Kind, Show};
 use crate::token::TokenKind;
 use crate::traits::Traits;
 
-/// `SHOW [FULL | EXTENDED | GLOBAL | ..] what`
+/// Classifies `SHOW [FULL | EXTENDED | GLOBAL | ..] ...` by the word after the modifiers.
 pub(super) fn show(cursor: &mut Cursor<'_>) -> Head {
     use Keyword as K;
     let mut word = cursor.keyword();
@@ -54,7 +54,7 @@ fn is_own(cursor: &mut Cursor<'_>) -> bool {
             .is_some_and(|item| cursor.text(item).eq_ignore_ascii_case(b"current_user"))
 }
 
-/// `SHOW COUNT(*) WARNINGS`
+/// Classifies `SHOW COUNT(*) WARNINGS` and `SHOW COUNT(*) ERRORS`.
 fn counted(cursor: &mut Cursor<'_>) -> Show {
     match cursor.nth(3).map(|item| item.keyword) {
         Some(Keyword::Errors) => Show::Errors,

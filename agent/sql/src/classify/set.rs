@@ -113,7 +113,7 @@ fn target(cursor: &mut Cursor<'_>) -> Option<(Scope, Vec<u8>)> {
         }
         TokenKind::SystemVariable => {
             let mut name = Cow::Borrowed(cursor.text(first));
-            // `@@session .name`
+            // MySQL allows whitespace around the dot, as in `@@session .name`, so join the parts.
             while let Some(part) = next_part(cursor) {
                 name.to_mut().extend_from_slice(part);
             }
@@ -154,7 +154,7 @@ fn skip_assignment_sign(cursor: &mut Cursor<'_>) {
     }
 }
 
-/// `@@scope.name` and `@@name`. Without a scope the transaction characteristics count for one transaction only.
+/// Parses `@@scope.name` or `@@name`. An unscoped isolation level or access mode applies to one transaction only.
 fn system_variable(text: &[u8]) -> (Scope, Vec<u8>) {
     const SCOPES: [(&[u8], Scope); 5] = [
         (b"global.", Scope::Global),

@@ -17,7 +17,7 @@ pub struct TableChange {
     pub clauses: String,
     /// Old and new names of columns, in lower case.
     pub renamed: Vec<(String, String)>,
-    /// Columns, in lower case.
+    /// The names of the dropped columns, in lower case.
     pub dropped: Vec<String>,
     /// Why the change cannot be made on a copy of the table, if it cannot.
     pub obstacle: Option<&'static str>,

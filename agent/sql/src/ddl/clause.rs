@@ -12,27 +12,27 @@ const OPTIONS: &str =
 pub struct Clause {
     pub span: Span,
     pub action: Action,
-    /// Several options may follow each other without commas, and partitions have their own.
+    /// The table options in this clause. Several may follow each other without commas, and partitions have their own.
     pub options: Vec<TableOption>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Action {
-    /// Also the list of CREATE TABLE, and CREATE INDEX.
+    /// Adds columns, indexes or constraints. Also represents the column list of CREATE TABLE, and CREATE INDEX.
     Add(Vec<TableItem>),
     /// MODIFY, or CHANGE with the column's old name.
     Redefine(Option<Name>, Box<ColumnDefinition>),
     DropColumn(Name),
     DropForeignKey(Name),
-    /// An index, or a constraint of any kind.
+    /// Drops an index, or a constraint of any kind.
     DropKey,
-    /// From, to.
+    /// RENAME COLUMN, with the old and the new name.
     RenameColumn(Name, Name),
     RenameIndex,
     RenameTable(ObjectName),
     /// CONVERT TO CHARACTER SET
     Convert(Encoding),
-    /// Options with a default character set or collation.
+    /// Table options that set the default character set or collation.
     SetDefaults(Encoding),
     AddPartition,
     DropPartition,
@@ -50,7 +50,7 @@ pub enum Action {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TableOption {
     pub span: Span,
-    /// In upper case.
+    /// The option's name in upper case, such as `ENGINE`.
     pub name: &'static str,
     pub has_equals_sign: bool,
     pub value: Name,
@@ -69,7 +69,7 @@ impl Clause {
     /// Reads all that follows the name in ALTER TABLE.
     pub(super) fn read_all(words: Words<'_>) -> Vec<Self> {
         let count = words.items.len();
-        // No comma precedes these.
+        // PARTITION BY and REMOVE PARTITIONING start a new clause without a comma before them.
         let partitioning = words.outermost().find(|&at| {
             words.is(at, "PARTITION") && words.is(at + 1, "BY")
                 || words.is(at, "REMOVE") && words.is(at + 1, "PARTITIONING") && at + 2 == count
@@ -146,7 +146,7 @@ impl Action {
         Self::Add(words.list().into_iter().map(TableItem::read).collect())
     }
 
-    /// The columns that it adds or defines again.
+    /// The columns that this action adds or redefines.
     pub fn columns(&self) -> Vec<&ColumnDefinition> {
         match self {
             Self::Add(items) => items.iter().filter_map(TableItem::column).collect(),
@@ -155,7 +155,7 @@ impl Action {
         }
     }
 
-    /// The foreign keys that it adds, also as part of a column.
+    /// The foreign keys that this action adds, including those in a column definition.
     pub fn foreign_keys(&self) -> Vec<&ForeignKey> {
         match self {
             Self::Add(items) => items.iter().filter_map(TableItem::foreign_key).collect(),

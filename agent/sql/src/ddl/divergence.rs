@@ -9,7 +9,7 @@ use crate::cursor::Cursor;
 use crate::splice::quoted_name;
 use crate::value::string;
 
-/// SQL condition for no primary key, so that each server has its own row order. Counters can differ after a rollback.
+/// SQL condition: the table has no primary key, so row order differs by server. Counters can differ after a rollback.
 const IS_UNORDERED: &str = "SUM(column_key = 'PRI') = 0";
 const IS_NUMBERED: &str = "extra LIKE '%auto_increment%'";
 const COPY_ADVICE: &str = "Create a table LIKE it, alter that, fill it with INSERT ... SELECT and rename both; see docs/operations/add-a-primary-key.md";
@@ -23,7 +23,7 @@ pub struct Divergence {
     pub table: String,
     /// The ALTER is inside a stored program, so its table may have rows by the time it runs.
     pub is_deferred: bool,
-    /// Conditions on the session, on the table's rows in `information_schema.columns`, and on one of its own rows.
+    /// SQL conditions: `session` on variables, `definition` on `information_schema.columns`, `row` on a table row.
     session: Option<String>,
     definition: Option<String>,
     row: Option<String>,

@@ -6,7 +6,7 @@ use crate::token::{Span, TokenKind};
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TableItem {
     pub span: Span,
-    /// Of an index or a constraint. None: the server chooses one.
+    /// The name of an index or a constraint. `None` if the server chooses it.
     pub name: Option<Name>,
     pub kind: ItemKind,
 }
@@ -17,7 +17,7 @@ pub enum ItemKind {
     Index {
         is_primary: bool,
         is_unique: bool,
-        /// None for an expression.
+        /// The index's columns. An entry is `None` if that key part is an expression.
         parts: Vec<Option<KeyPart>>,
     },
     ForeignKey(ForeignKey),
@@ -28,7 +28,7 @@ pub enum ItemKind {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ColumnDefinition {
     pub name: Name,
-    /// Its first word, as it is written.
+    /// The first word of the column's type, as written.
     pub type_name: String,
     pub size: Option<usize>,
     pub is_unsigned: bool,
@@ -36,17 +36,17 @@ pub struct ColumnDefinition {
     /// The first token of the default, with its arguments if it is a call.
     pub default: Option<Span>,
     pub is_generated: bool,
-    /// ON UPDATE CURRENT_TIMESTAMP
+    /// Whether the column has ON UPDATE CURRENT_TIMESTAMP.
     pub has_on_update: bool,
-    /// AUTO_INCREMENT or SERIAL
+    /// Whether the column is AUTO_INCREMENT or SERIAL.
     pub is_numbered: bool,
-    /// UNIQUE or PRIMARY KEY
+    /// Whether the column definition says UNIQUE or PRIMARY KEY.
     pub is_key: bool,
-    /// MySQL 8 accepts this form of a foreign key, and ignores it.
+    /// A REFERENCES clause in the column definition. MySQL 8 accepts this form of foreign key, and ignores it.
     pub references: Option<ForeignKey>,
 }
 
-/// What a column, table or database says of its character set.
+/// The character set and collation that a column, table or database declares.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Encoding {
     pub charset: Option<Name>,
@@ -56,12 +56,12 @@ pub struct Encoding {
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct KeyPart {
-    /// In lower case.
+    /// The column's name, in lower case.
     pub column: String,
     pub prefix: Option<usize>,
 }
 
-/// The effects of one DDL statement. Column names are in lower case.
+/// A FOREIGN KEY constraint. Column names are in lower case.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ForeignKey {
     pub columns: Vec<String>,
@@ -74,7 +74,7 @@ pub struct ForeignKey {
 /// What a foreign key does when a parent row changes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum OnChange {
-    /// Also NO ACTION and SET DEFAULT.
+    /// RESTRICT; also stands for NO ACTION and SET DEFAULT.
     Restrict,
     Cascade,
     SetNull,

@@ -53,7 +53,7 @@ impl AlterSettings {
         }
     }
 
-    /// Puts the settings before the statement, for a workflow. Its quotes are rewritten for the default `sql_mode`.
+    /// Prefixes an online ALTER with a SET of these settings, and rewrites its quotes for the default `sql_mode`.
     pub fn attach(&self, statement: &str) -> String {
         if self.0.is_empty() {
             return statement.to_owned();
@@ -143,7 +143,7 @@ impl AlterSettings {
 #[derive(Clone)]
 enum Value {
     Literal(String),
-    /// The server's value of this variable.
+    /// The server's default value of the named system variable.
     DefaultOf(String),
     Unknown,
 }

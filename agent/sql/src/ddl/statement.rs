@@ -15,12 +15,12 @@ pub enum Operation {
     Drop,
     Rename,
     Truncate,
-    /// Such as ANALYZE TABLE.
+    /// Any other operation, such as ANALYZE TABLE.
     #[default]
     Other,
 }
 
-/// In the order in which a parallel import creates them.
+/// The kinds of schema object, in the order in which a parallel import creates them.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum ObjectKind {
     Table,
@@ -55,20 +55,20 @@ impl ObjectKind {
 pub struct DdlStatement<'a> {
     sql: &'a [u8],
     items: Vec<Item>,
-    /// The first token after the names.
+    /// The index of the first token after the names of the statement's objects.
     body_start: usize,
     pub operation: Operation,
     pub object: ObjectKind,
     pub is_temporary: bool,
     /// The DEFINER clause, and its user.
     pub definer: Option<(Span, Name)>,
-    /// Its objects. RENAME TABLE has old and new names in turn. [`crate::classify`] finds the name of a database.
+    /// The objects named; RENAME TABLE alternates old and new names. For a database's name, use [`crate::classify`].
     pub names: Vec<ObjectName>,
     /// The table of an index or a trigger.
     pub on: Option<ObjectName>,
-    /// CREATE TABLE, CREATE INDEX, DROP INDEX and the options of a database have the clauses of an equal ALTER TABLE.
+    /// The ALTER TABLE clauses. CREATE TABLE, CREATE or DROP INDEX, and database options get equivalent clauses.
     pub clauses: Vec<Clause>,
-    /// Of CREATE TABLE .. LIKE.
+    /// The source table of CREATE TABLE .. LIKE.
     pub like: Option<ObjectName>,
     pub query: Option<TableQuery>,
     pub trigger: Option<Trigger>,
@@ -78,27 +78,27 @@ pub struct DdlStatement<'a> {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TableQuery {
     pub span: Span,
-    /// `Ignore` or `Replace`.
+    /// `Ignore` or `Replace`, if that keyword precedes the query.
     pub on_duplicate: Option<Keyword>,
-    /// It has the word SELECT or TABLE, so it is more than VALUES.
+    /// Whether the query contains SELECT or TABLE, and so is more than a VALUES list.
     pub may_read_tables: bool,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Trigger {
-    /// `Insert`, `Update` or `Delete`.
+    /// The kind of statement that fires the trigger: `Insert`, `Update` or `Delete`.
     pub event: Keyword,
     /// What follows FOR EACH ROW.
     pub body: Span,
 }
 
 impl<'a> DdlStatement<'a> {
-    /// The first statement of a text. A stored program has semicolons of its own, so it takes the whole text.
+    /// Parses the first statement of `sql`. A stored program contains semicolons, so it takes the whole text.
     pub fn parse(sql: &'a [u8], options: &LexOptions) -> Self {
         Self::parse_within(sql, Span::new(0, sql.len()), options)
     }
 
-    /// For a [`crate::Statement::span`], which may begin inside a version comment.
+    /// Parses the statement at `span` (a [`crate::Statement::span`]), which may begin inside a version comment.
     pub fn parse_within(sql: &'a [u8], span: Span, options: &LexOptions) -> Self {
         let items = Cursor::new(sql, 0, options).take_while(|it| it.span.end <= span.end);
         Self::of_tokens(sql, items.filter(|it| span.contains(it.span)).collect())
@@ -118,7 +118,7 @@ impl<'a> DdlStatement<'a> {
         statement
     }
 
-    /// `at` is the token after the word for the kind of object.
+    /// Parses the operation, names and clauses. `at` is the token after the object keyword, such as TABLE.
     fn read(&mut self, words: Words<'_>, object: ObjectKind, mut at: usize) {
         self.object = object;
         self.operation = match words.items.first().map(|it| it.keyword) {
@@ -193,7 +193,7 @@ impl<'a> DdlStatement<'a> {
             .extend((!rest.items.is_empty()).then(|| Clause::of_options(rest)));
     }
 
-    /// The first clause spans what follows the table, up to ALGORITHM or LOCK.
+    /// Parses CREATE or DROP INDEX. The first clause spans the text after the table's name, up to ALGORITHM or LOCK.
     fn read_index(&mut self, words: Words<'_>, on: Words<'_>) {
         self.on = on.object_name(0);
         let rest = on.rest(on.table_name(0) + 1);
@@ -214,12 +214,12 @@ impl<'a> DdlStatement<'a> {
         Words { sql, items }
     }
 
-    /// All that follows [`Self::names`].
+    /// The tokens after the names of the statement's objects.
     pub fn body(&self) -> Words<'_> {
         self.words().rest(self.body_start)
     }
 
-    /// The table of an index or a trigger; otherwise its objects.
+    /// The table that an index or trigger is on; for other DDL, the objects that the statement names.
     pub fn targets(&self) -> &[ObjectName] {
         match self.object {
             ObjectKind::Index | ObjectKind::Trigger => self.on.as_slice(),
@@ -239,12 +239,12 @@ impl<'a> DdlStatement<'a> {
         self.actions().flat_map(Action::foreign_keys)
     }
 
-    /// The tables whose definition or rows it may change, and those that it makes parents of a foreign key or copies with
-    /// TABLE. Temporary tables are left out.
+    /// The tables whose definition or rows the statement may change, and those that it references in a foreign key or
+    /// copies with TABLE. Temporary tables are left out.
     pub fn changed_tables(&self) -> Vec<ObjectName> {
         let words = self.words();
         let is_of_tables = match self.object {
-            // ALTER VSCHEMA has the word TABLE further on.
+            // Require TABLE as the second word, to exclude ALTER VSCHEMA, which has it later.
             ObjectKind::Table => words.is_any(1, "TABLE TABLES") || words.is(0, "TRUNCATE"),
             object => matches!(object, ObjectKind::Index | ObjectKind::Trigger),
         };
@@ -265,7 +265,7 @@ impl<'a> DdlStatement<'a> {
     }
 }
 
-/// The kind of object, and the token after its word. Only a definer's name, which follows `=`, can look like that word.
+/// Finds the object keyword, such as TABLE, and the index after it. Skips a word after `=`: it is a definer's name.
 fn find_object(words: Words<'_>) -> (ObjectKind, usize) {
     if words.is(0, "TRUNCATE") {
         return (ObjectKind::Table, words.skip(1, "TABLE"));
@@ -286,7 +286,7 @@ fn find_object(words: Words<'_>) -> (ObjectKind, usize) {
     found.unwrap_or((ObjectKind::Other, words.items.len()))
 }
 
-/// `DEFINER = user`, `DEFINER = user@host` or `DEFINER = CURRENT_USER()`
+/// Parses `DEFINER = user`, `DEFINER = user@host` or `DEFINER = CURRENT_USER()`.
 fn read_definer(head: Words<'_>) -> Option<(Span, Name)> {
     let words = head.rest(head.find("DEFINER")?);
     let has_more = words.items.get(3)?.kind == TokenKind::UserVariable || words.symbol(3) == b'(';

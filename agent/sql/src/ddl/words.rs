@@ -66,7 +66,7 @@ impl<'a> Words<'a> {
         String::from_utf8_lossy(&self.name(at)).to_lowercase()
     }
 
-    /// Any token but a symbol. A string counts, because the server may read the text under ANSI_QUOTES.
+    /// The token at `at` as a name, unless it is a symbol. Strings count, as the server may use ANSI_QUOTES.
     pub fn name_at(&self, at: usize) -> Option<Name> {
         let span = self.items.get(at).filter(|it| it.symbol == 0)?.span;
         let bytes = self.name(at);
@@ -95,7 +95,7 @@ impl<'a> Words<'a> {
         0..self.items.len()
     }
 
-    /// The first token that is one of these words.
+    /// The index of the first token that is one of the space-separated `words`.
     pub fn find(&self, words: &str) -> Option<usize> {
         self.positions().find(|at| self.is_any(*at, words))
     }
@@ -105,7 +105,7 @@ impl<'a> Words<'a> {
         at + (at..).take_while(|it| self.is_any(*it, words)).count()
     }
 
-    /// From the first token to the last.
+    /// The byte range from the first token to the last.
     pub fn span(&self) -> Span {
         let ends = self.items.first().zip(self.items.last());
         ends.map_or(Span::default(), |it| {
@@ -129,7 +129,7 @@ impl<'a> Words<'a> {
         self.part(first..self.items.partition_point(|it| it.span.end <= span.end))
     }
 
-    /// The tokens that are not within parentheses, and the opening ones.
+    /// The indexes of the tokens outside all parentheses, including the outermost opening parentheses.
     pub fn outermost(&self) -> impl Iterator<Item = usize> + use<'a> {
         let (words, mut depth) = (*self, 0_usize);
         self.positions().filter(move |at| {

@@ -7,7 +7,7 @@ use super::token::{Sign, Token, What};
 use super::word::{Use, Word};
 use crate::token::{Span, TokenKind};
 
-/// Parsing has failed. The cursor holds the error, which keeps results small.
+/// Marks a parse failure. The error itself is stored in the cursor, to keep each `Result` small.
 #[derive(Debug)]
 pub(super) struct Stop;
 

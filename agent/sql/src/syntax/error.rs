@@ -6,7 +6,7 @@ use crate::token::Span;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("{problem}")]
 pub struct SyntaxError {
-    /// The first token that does not fit; empty at the end of the statement.
+    /// The byte range of the first unexpected token; empty at the end of the statement.
     pub span: Span,
     pub problem: Problem,
 }

@@ -1,5 +1,5 @@
-//! Parses expressions, with one function for each precedence level of MySQL's grammar, lowest first. Each level has two
-//! halves, so that parsing can continue after an operand in parentheses that has already been read.
+//! Parses expressions, with one function for each precedence level of MySQL's grammar, lowest first. Each level also
+//! has a `_from` function, which continues after a first operand that has already been parsed.
 
 use super::cursor::{Cursor, Parsed};
 use super::node::{NodeId, NodeKind, Operator, Prefix, Test};
@@ -276,7 +276,7 @@ impl Cursor<'_> {
         })
     }
 
-    /// Parses `IS ..`. Also returns whether no comparison may follow: only IS NULL can be an operand of one.
+    /// Parses `IS ..`. The flag is true if no comparison may follow: only IS NULL can be a comparison's operand.
     fn test(&mut self) -> Parsed<(NodeKind, bool)> {
         self.step();
         let negated = self.accept(Word::Not);

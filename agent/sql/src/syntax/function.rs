@@ -41,7 +41,7 @@ fn function_of(word: Word, name: &[u8]) -> Function {
         Word::FirstValue | Word::LastValue | Word::Lag | Word::Lead | Word::NthValue => {
             Function::Window
         }
-        // Some of these are window functions, which are valid only before OVER.
+        // Some `OtherFunction` keywords are window functions, such as RANK, which are valid only before OVER.
         Word::OtherFunction if !others.iter().any(|it| name.eq_ignore_ascii_case(it)) => {
             Function::Window
         }
@@ -124,7 +124,7 @@ impl Parser<'_> {
         self.finish(OTHER, start, children)
     }
 
-    /// `MATCH (a, b) AGAINST (c IN BOOLEAN MODE)`, the first parentheses being optional.
+    /// Parses `MATCH (a, b) AGAINST (c IN BOOLEAN MODE)`. The first parentheses are optional.
     pub fn match_against(&mut self) -> Parsed {
         let start = self.cursor.here();
         let name = self.leaf(NodeKind::Name)?;
@@ -158,7 +158,7 @@ impl Parser<'_> {
 }
 
 impl Cursor<'_> {
-    /// Parses `FROM FIRST` and `RESPECT NULLS`, the only such options that MySQL supports.
+    /// Parses the window function options `FROM FIRST` and `RESPECT NULLS`. MySQL does not support their opposites.
     fn order_of_nulls(&mut self) -> Parsed<()> {
         match (self.word(), self.word_at(1)) {
             (Word::From, Word::Last) => return self.unsupported("FROM LAST"),

@@ -66,7 +66,7 @@ pub struct Block {
     pub node: NodeId,
     /// The Query node with the block's ORDER BY and LIMIT. For a write, the statement itself.
     pub query: NodeId,
-    /// The block whose columns may be named in this one.
+    /// The enclosing query block whose columns this block may refer to.
     pub outer: Option<BlockId>,
     pub tables: Vec<TableId>,
     /// The top-level AND terms of WHERE and of each ON.
@@ -97,7 +97,7 @@ pub enum Source {
     Query {
         /// The Derived or CommonTable node.
         definition: NodeId,
-        /// The query's first block, whose select list names the columns. `None` inside a recursive definition.
+        /// The first SELECT of the table's query, which names its columns. `None` inside a recursive definition.
         first: Option<BlockId>,
     },
     /// The name matches a WITH table except in case, so `lower_case_table_names` decides which table it means.
@@ -140,9 +140,9 @@ pub enum ConditionPlace {
     On(NodeId),
 }
 
-/// Only the table's rows in which `column` has `value` affect the statement; all others can be left out. So the ON of a
-/// LEFT JOIN gives facts only about its right side, and a subquery none about outer tables. NATURAL JOIN gives none,
-/// because its columns are not written in the SQL.
+/// A restriction derived from a condition: only rows in which `column` has `value` affect the statement. The ON of a
+/// LEFT JOIN restricts only its right side, and a subquery does not restrict outer tables. NATURAL JOIN yields no
+/// restriction, because its columns are not written in the SQL.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Fact {
     pub column: ColumnName,

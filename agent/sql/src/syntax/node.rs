@@ -27,215 +27,215 @@ impl Node {
     }
 }
 
-/// The kind of a node. Each variant lists its children in brackets, in order: `?` is optional, `*` is any number.
+/// The kind of a node. Each variant's comment lists its children in source order.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum NodeKind {
     // Statements.
-    /// `[With? body OrderBy? Limit? Lock* Into?]`, the body being Select, SetOperation, Values, Table or Subquery
+    /// Children: With, the body (Select, SetOperation, Values, Table or Subquery), OrderBy, Limit, Locks, Into, if any.
     Query,
-    /// `[Hints? Table Columns? (Values | Assignments | Query) RowAlias? OnDuplicate?]`
+    /// Children, if present: Hints, Table, Columns, the rows (Values, Assignments or Query), RowAlias, OnDuplicate.
     Insert {
         replace: bool,
         ignore: bool,
     },
-    /// `[With? Hints? From Assignments Where? OrderBy? Limit?]`
+    /// Children: optional With and Hints; From; Assignments; optional Where, OrderBy and Limit.
     Update {
         ignore: bool,
     },
-    /// `[With? Hints? Targets? From Where? OrderBy? Limit?]`; without Targets it deletes from the only table of From
+    /// Children, if present: With, Hints, Targets (multi-table DELETE only), From (always), Where, OrderBy, Limit.
     Delete {
         ignore: bool,
     },
 
     // Queries.
-    /// `[CommonTable*]`
+    /// A WITH clause. Children: one CommonTable for each definition.
     With {
         recursive: bool,
     },
-    /// `[Name Columns? Subquery]`
+    /// One definition in a WITH clause. Children: Name, optional Columns, Subquery.
     CommonTable,
-    /// `[Hints? SelectList Into? From? Where? GroupBy? Having? Windows?]`
+    /// Children: optional Hints; SelectList; optional Into, From, Where, GroupBy, Having and Windows.
     Select {
         distinct: bool,
-        /// SQL_CALC_FOUND_ROWS
+        /// Whether the SELECT has SQL_CALC_FOUND_ROWS.
         calculates_rows: bool,
     },
-    /// `[body*]`: two or more operands, from left to right
+    /// UNION, INTERSECT or EXCEPT. Children: two or more operands, from left to right.
     SetOperation {
         operator: SetOperator,
         distinct: bool,
     },
-    /// `[Row*]`, of a VALUES statement or of INSERT
+    /// The rows of a VALUES statement or of an INSERT. Children: Row nodes.
     Values,
-    /// `[(expression | Aliased | Star)*]`
+    /// Children: the selected items, each an expression, Aliased or Star.
     SelectList,
-    /// `[expression Name]`
+    /// Children: the expression, and the Name that follows it.
     Aliased,
-    /// `[expression]`: `NEXT 5 VALUES` of a sequence, which the router answers and MySQL does not know
+    /// `NEXT 5 VALUES` of a sequence, which the router answers and MySQL does not know. Child: the count.
     NextValues,
-    /// `[Name*]`: `*`, `t.*`, `s.t.*`
+    /// `*`, `t.*` or `s.t.*`. Children: a Name for each qualifier.
     Star,
-    /// `[expression]`
+    /// Has one child: its expression.
     Where,
-    /// `[expression*]`
+    /// Children: the expressions in the clause's list.
     GroupBy {
         rollup: bool,
     },
-    /// `[expression]`
+    /// Has one child: its expression.
     Having,
-    /// `[Sort*]`
+    /// Children: one Sort node for each sort key.
     OrderBy,
-    /// `[expression]`
+    /// Has one child: its expression.
     Sort {
         descending: bool,
     },
-    /// `[expression expression?]`
+    /// Children: the clause's one or two values (row count and offset), in source order.
     Limit {
-        /// `LIMIT offset, count` and not `LIMIT count OFFSET offset`
+        /// True for `LIMIT offset, count`, false for `LIMIT count OFFSET offset`.
         offset_first: bool,
     },
-    /// `[Name*]`, the tables of `OF`
+    /// A locking clause such as FOR UPDATE. Children: a Name for each table after `OF`.
     Lock {
         exclusive: bool,
         /// False with NOWAIT or SKIP LOCKED.
         waits: bool,
     },
-    /// `[UserVariable*]` or `[Name*]`; no children for INTO OUTFILE or DUMPFILE
+    /// Children: the target variables, as UserVariable or Name nodes. None for INTO OUTFILE or DUMPFILE.
     Into,
 
-    /// `/*+ .. */`, without children
+    /// An optimizer hint comment, `/*+ .. */`. It has no children.
     Hints,
 
     // Tables.
-    /// `[table*]`, joined by commas
+    /// Children: the comma-separated tables and joins of the FROM clause.
     From,
-    /// `[left right (On | Using)?]`
+    /// Children: the left table, the right table, and an optional On or Using.
     Join(JoinKind),
-    /// `[expression]`
+    /// Has one child: its expression.
     On,
-    /// `[Name*]`
+    /// Children: one Name node for each name in the list.
     Using,
-    /// `[Name Name? Partitions? Alias? IndexHints*]`, partitions and alias in either order: schema and table, or the table alone
+    /// Children: Names of the optional schema and the table; optional Partitions and Alias in any order; IndexHints.
     Table,
-    /// `[Subquery Alias Columns?]`
+    /// A derived table. Children: Subquery, Alias, optional Columns.
     Derived {
         lateral: bool,
     },
-    /// `[Opaque Alias]`: JSON_TABLE
+    /// JSON_TABLE. Children: an Opaque node for the call, and an Alias.
     TableFunction,
-    /// `[table*]`: a table list in parentheses
+    /// A table list in parentheses. Children: its tables.
     Tables,
-    /// `[Name]`
+    /// A table's alias. Its one child is a Name.
     Alias,
-    /// `[Name*]`
+    /// Children: one Name node for each name in the list.
     Partitions,
     /// `USE INDEX ..`, without children
     IndexHints,
     /// Vitess' `USE VINDEX ..`, without children
     VindexHints,
-    /// `[Name*]`, or `[Column*]` in an INSERT
+    /// A list of column names. Children: Name nodes, or Column nodes in an INSERT.
     Columns,
 
     // Writes.
-    /// `[Table*]`: the tables that a multi-table DELETE deletes from, each without an alias
+    /// The tables that a multi-table DELETE deletes from. Children: Table nodes without aliases.
     Targets,
-    /// `[Assignment*]`
+    /// Children: one Assignment node for each `column = value`.
     Assignments,
-    /// `[Column expression]`
+    /// `column = value`. Children: a Column and an expression.
     Assignment,
-    /// `[Name Columns?]`: `AS new(a, b)`
+    /// An INSERT's row alias, as in `AS new(a, b)`. Children: Name, optional Columns.
     RowAlias,
-    /// `[Assignment*]`
+    /// Children: one Assignment node for each `column = value`.
     OnDuplicate,
 
     // Expressions.
-    /// `[Name*]`, up to three: schema, table, column
+    /// A column reference. Children: up to three Names, for the schema, the table and the column.
     Column,
     /// An identifier, without children. Its span includes the quotes.
     Name,
     Literal(Literal),
-    /// `?`
+    /// A `?` placeholder.
     Parameter,
     UserVariable,
     SystemVariable,
     /// `DEFAULT` as a value
     Default,
-    /// `[expression]`
+    /// Has one child: its expression.
     Prefix(Prefix),
-    /// `[expression*]`: two operands, or more from left to right if [`Operator::is_chained`]
+    /// Children: two operands, or more from left to right if [`Operator::is_chained`].
     Operator(Operator),
-    /// `[expression]`
+    /// Has one child: its expression.
     Is {
         test: Test,
         negated: bool,
     },
-    /// `[expression (Subquery | List)]`
+    /// Children: the tested expression, and a Subquery or a List.
     In {
         negated: bool,
     },
-    /// `[expression low high]`
+    /// Children: the tested expression, the lower bound and the upper bound.
     Between {
         negated: bool,
     },
-    /// `[expression pattern escape?]`
+    /// Children: the tested expression, the pattern, and the optional ESCAPE character.
     Like {
         negated: bool,
     },
-    /// `[expression pattern]`
+    /// Children: the tested expression and the pattern.
     Regexp {
         negated: bool,
     },
-    /// `[expression expression]`
+    /// Children: the left and the right operand.
     MemberOf,
-    /// `[expression expression]`
+    /// Children: the left and the right operand.
     SoundsLike,
-    /// `[expression Name]`
+    /// Children: the expression, and the Name that follows it.
     Collate,
-    /// `[Subquery]`, on the right of a comparison
+    /// `ANY (..)` or `ALL (..)` on the right of a comparison. Its one child is a Subquery.
     Quantified {
         all: bool,
     },
-    /// `[expression]`: parentheses that only group
+    /// Parentheses that only group. The one child is the expression inside.
     Parentheses,
-    /// `[Query]`, with its parentheses
+    /// A query with its parentheses. Its one child is a Query.
     Subquery,
-    /// `[Subquery]`
+    /// `EXISTS (..)`. Its one child is a Subquery.
     Exists,
-    /// `[expression*]`: `(a, b)`, `ROW(a, b)`, and the rows of VALUES
+    /// `(a, b)`, `ROW(a, b)`, or one row of VALUES. Children: its expressions.
     Row,
-    /// `[expression*]`: the list of IN
+    /// The list of values after IN. Children: its expressions.
     List,
-    /// `[Name* expression* ..]`: the function's name, its arguments, and any other parts of its syntax
+    /// A function call. Children: the Names that form its name, its arguments, and any other parts of its syntax.
     Call {
         function: Function,
-        /// `COUNT(DISTINCT ..)`
+        /// Whether the call has DISTINCT, as in `COUNT(DISTINCT ..)`.
         distinct: bool,
     },
-    /// `[expression? When* Else?]`
+    /// Children: the optional expression after CASE, the When nodes, and an optional Else.
     Case,
-    /// `[condition result]`
+    /// `WHEN .. THEN ..` in a CASE. Children: the condition and the result.
     When,
-    /// `[expression]`
+    /// Has one child: its expression.
     Else,
-    /// `[expression Word]`: `INTERVAL 1 DAY`
+    /// `INTERVAL 1 DAY`. Children: the expression, and the unit as a Word.
     Interval,
-    /// `[expression]`: `{d '2020-01-01'}`
+    /// An ODBC escape such as `{d '2020-01-01'}`. Its one child is the expression.
     Braces,
-    /// `[Call (Name | Window)]`: `f(..) OVER ..`
+    /// A window function call, `f(..) OVER ..`. Children: the Call, and a window's Name or a Window.
     Over,
-    /// `[NamedWindow*]`
+    /// A WINDOW clause. Children: NamedWindow nodes.
     Windows,
-    /// `[Name Window]`
+    /// One definition in a WINDOW clause. Children: Name, Window.
     NamedWindow,
-    /// `[Name? PartitionBy? OrderBy? Frame?]`
+    /// A window specification. Children, all optional: the Name of a base window, PartitionBy, OrderBy, Frame.
     Window,
-    /// `[expression*]`
+    /// Children: the expressions in the clause's list.
     PartitionBy,
-    /// `[expression*]`: the expressions of the window frame's bounds
+    /// A window frame. Children: the expressions in its bounds.
     Frame,
     /// A part of a function's syntax that is not a value: a type, a unit or a character set.
     Word,
-    /// `[expression*]`: a construct that is not parsed, except for the expressions that it reads
+    /// A construct that is not parsed in detail. Children: the expressions that it reads.
     Opaque,
 }
 

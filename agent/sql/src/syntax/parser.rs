@@ -7,7 +7,7 @@ use super::node::{NodeId, NodeKind};
 use super::token::Sign;
 use super::{HEIGHT_MAX, NESTING_MAX};
 
-/// Its methods are the rules of the grammar that build nodes. Rules that only read tokens belong to [`Cursor`].
+/// The parser's methods are the grammar rules that build nodes. Rules that only read tokens belong to [`Cursor`].
 pub(super) struct Parser<'a> {
     pub cursor: Cursor<'a>,
     pub nodes: TreeBuilder,

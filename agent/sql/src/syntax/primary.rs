@@ -93,7 +93,7 @@ impl Parser<'_> {
         self.finish(NodeKind::Operator(Operator::Assign), start, children)
     }
 
-    /// `{d '2020-01-01'}`, `{fn NOW()}`
+    /// Parses an ODBC escape such as `{d '2020-01-01'}` or `{fn NOW()}`.
     fn braces(&mut self) -> Parsed {
         let start = self.cursor.here();
         self.cursor.step();
@@ -105,7 +105,7 @@ impl Parser<'_> {
         self.wrap(NodeKind::Braces, start, inner)
     }
 
-    /// Parses a query, a row or an expression in parentheses. If these are nested, only what follows them tells which.
+    /// Parses a query, a row or an expression in parentheses. After `((`, only later tokens tell which it is.
     pub fn parenthesised(&mut self) -> Parsed {
         let start = self.cursor.here();
         self.nested(|parser| {

@@ -211,7 +211,7 @@ impl Parser<'_> {
         self.finish(NodeKind::Aliased, start, children)
     }
 
-    /// `t.*`, `s.t.*`
+    /// Parses `t.*` or `s.t.*`, if one is next.
     pub fn qualified_star(&mut self) -> Parsed<Option<NodeId>> {
         let dot = What::Sign(Sign::Dot);
         let star = What::Sign(Sign::Star);

@@ -25,8 +25,8 @@ impl Parser<'_> {
         self.nested(|parser| parser.joined_tables(None))
     }
 
-    /// Parses a chain of joins. ON and USING belong to the last join without one. Inner joins without any are
-    /// left-associative.
+    /// Parses a chain of joins. An ON or USING belongs to the latest join that has no condition yet. Inner joins
+    /// without a condition are left-associative.
     fn joined_tables(&mut self, first: Option<NodeId>) -> Parsed {
         let first = match first {
             Some(first) => first,
@@ -170,7 +170,7 @@ impl Parser<'_> {
         }
     }
 
-    /// Parses `(SELECT ..)` or a table list in parentheses. If these are nested, only what follows them tells which.
+    /// Parses `(SELECT ..)` or a table list in parentheses. After `((`, only later tokens tell which it is.
     fn tables_in_parentheses(&mut self) -> Parsed {
         let start = self.cursor.here();
         self.cursor.open()?;
@@ -277,7 +277,7 @@ impl Parser<'_> {
         self.wrap(NodeKind::Alias, start, name).map(Some)
     }
 
-    /// `USE INDEX FOR JOIN (a, b)`
+    /// Parses an index hint such as `USE INDEX FOR JOIN (a, b)`, or Vitess' `USE VINDEX`.
     fn index_hint(&mut self) -> Parsed {
         let start = self.cursor.here();
         self.cursor.step();

@@ -66,7 +66,7 @@ fn a_statement_ends_at_its_semicolon() {
     assert!(parse_from(sql, 26, &options, modes).is_err());
 }
 
-/// This is Vitess' syntax, which MySQL does not have.
+/// `SELECT NEXT n VALUES FROM sequence` is Vitess' syntax, which MySQL does not have.
 #[test]
 fn select_next_values_from_a_sequence_is_parsed() {
     let tree = parse_in("SELECT NEXT 5 VALUES FROM seq", "").unwrap();

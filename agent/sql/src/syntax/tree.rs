@@ -52,19 +52,19 @@ impl Tree {
         self.children(id).find(|child| is_wanted(self.kind(*child)))
     }
 
-    /// The children of the first child of this kind, such as the items of a clause. It has none if there is no such child.
+    /// The children of the node's first child of `kind`, such as a clause's items. Empty if there is no such child.
     pub fn items(&self, id: NodeId, kind: NodeKind) -> impl Iterator<Item = NodeId> + '_ {
         let clause = self.child(id, |it| it == kind);
         clause.into_iter().flat_map(|it| self.children(it))
     }
 
-    /// From the start of the first child to the end of the last.
+    /// The byte range from the start of the node's first child to the end of its last.
     pub fn span_of_children(&self, id: NodeId) -> Option<Span> {
         let spans = self.children(id).map(|it| self.span(it));
         spans.reduce(|first, last| Span::new(first.start, last.end))
     }
 
-    /// None: the node is not a call.
+    /// The function that a node calls. `None` if the node is not a call.
     pub fn function(&self, id: NodeId) -> Option<Function> {
         match self.kind(id) {
             NodeKind::Call { function, .. } => Some(function),

@@ -60,7 +60,7 @@ impl Parser<'_> {
         self.finish(NodeKind::Window, start, children)
     }
 
-    /// `ROWS BETWEEN 1 PRECEDING AND CURRENT ROW`
+    /// Parses a window frame such as `ROWS BETWEEN 1 PRECEDING AND CURRENT ROW`.
     fn frame(&mut self) -> Parsed {
         let start = self.cursor.here();
         self.cursor.step();

@@ -33,7 +33,7 @@ impl Parser<'_> {
         }
     }
 
-    /// `(1, DEFAULT)`
+    /// Parses one row of values, such as `(1, DEFAULT)`.
     pub fn row_of_values(&mut self) -> Parsed {
         self.list_in_parentheses(NodeKind::Row, true, Self::value_or_default)
     }
@@ -93,7 +93,7 @@ impl Parser<'_> {
         Ok(rows)
     }
 
-    /// `AS new`, `AS new(a, b)`
+    /// Parses an INSERT's optional row alias: `AS new` or `AS new(a, b)`.
     fn row_alias(&mut self) -> Parsed<Option<NodeId>> {
         let start = self.cursor.here();
         if !self.cursor.accept(Word::As) {
@@ -105,7 +105,7 @@ impl Parser<'_> {
         self.finish(NodeKind::RowAlias, start, children).map(Some)
     }
 
-    /// `a = 1, b = 2`, as a node that begins at `start`.
+    /// Parses assignments such as `a = 1, b = 2` into a node that begins at `start`.
     fn assignments(&mut self, kind: NodeKind, start: u32) -> Parsed {
         let changes = self.list(kind, Self::assignment)?;
         self.reach(changes, start);

@@ -176,7 +176,7 @@ impl Types {
     }
 }
 
-/// Visits a document in the order of a `**` path: first all children of a node, then the descendants of each.
+/// Visits a JSON document in the order of MySQL's `**` path: all children of a node, then the descendants of each.
 struct Walk {
     elements: Types,
     members: Types,
@@ -227,7 +227,7 @@ impl Walk {
     }
 }
 
-/// The literal for a scalar of this `JSON_TYPE`. None: its text is enough.
+/// The SQL literal for a JSON scalar of this `JSON_TYPE`. `None` if parsing its text gives the same value and type.
 fn replacement(text: &[u8], kind: Option<&str>) -> Result<Option<String>, Inexact> {
     if kind.is_none() && !matches!(text, [b'-' | b'0'..=b'9', ..]) {
         return Ok(None);
@@ -264,8 +264,8 @@ fn replacement(text: &[u8], kind: Option<&str>) -> Result<Option<String>, Inexac
     })
 }
 
-/// SQL for a TIME inside JSON. MySQL 8 counts every 32 hours as one day there, so it stores `TIME'40:00:00'` as 32
-/// hours. The SQL tests whether the receiving server does that, and if so uses the time that becomes the wanted one.
+/// SQL for a TIME inside JSON. From 32 hours on MySQL 8 stores a wrong value: `TIME'40:00:00'` becomes 32 hours. The
+/// SQL tests the receiving server for that bug, and if so sends the larger time that is stored as the wanted one.
 fn time(text: &str) -> Option<String> {
     const STORED_HOURS_MAX: u32 = 630;
     let sign = if text.starts_with('-') { "-" } else { "" };
@@ -274,7 +274,7 @@ fn time(text: &str) -> Option<String> {
     let for_mysql_8 = match hours {
         0..32 => return Some(format!("TIME'{text}'")),
         32..=STORED_HOURS_MAX => format!("TIME'{sign}{}:{rest}'", hours / 24 * 32 + hours % 24),
-        // No TIME is stored as this value, so make the statement fail with invalid JSON.
+        // MySQL 8 cannot store a TIME this large in JSON, so make the statement fail with invalid JSON.
         _ => "CAST(JSON_TYPE(CONCAT('x')) AS TIME)".to_owned(),
     };
     Some(format!(

@@ -24,7 +24,7 @@ const FILES_MAX: usize = 10_000;
 pub struct Tail {
     pub path: PathBuf,
     pub server_uuid: String,
-    /// The offset of the tail's first transaction.
+    /// The file offset of the first transaction to truncate.
     pub offset: u64,
     pub end: u64,
     pub gtids: GtidSet,
@@ -59,8 +59,8 @@ impl Tail {
     }
 }
 
-/// Finds the tail of `uuid`'s transactions that are not in `kept`. The error says why it cannot be truncated. An empty
-/// `kept` does not mean unknown: it results from a first epoch that never accepted writes.
+/// Finds `uuid`'s transactions that are not in `kept`, at the end of the binary log. The error says why they cannot be
+/// truncated. An empty `kept` does not mean unknown: it results from a first primary that never accepted writes.
 pub fn find_tail(mysql_dir: &Path, uuid: &str, kept: &GtidSet) -> Result<Option<Tail>, String> {
     let files = list(mysql_dir).map_err(|error| format!("{INDEX} cannot be read: {error}"))?;
     let mut tail = None;
@@ -101,7 +101,7 @@ pub fn find_tail(mysql_dir: &Path, uuid: &str, kept: &GtidSet) -> Result<Option<
     Ok(tail)
 }
 
-/// The binary log index. If mysqld was killed while replacing it, the file that mysqld uses at its next start.
+/// The path of the binary log index, or of its temporary replacement if mysqld was killed while replacing it.
 pub fn index(mysql_dir: &Path) -> PathBuf {
     let [index, next] = [INDEX, NEXT_INDEX].map(|name| mysql_dir.join(name));
     if !index.exists() && next.exists() {
@@ -130,7 +130,7 @@ pub fn list(mysql_dir: &Path) -> io::Result<Vec<PathBuf>> {
 struct FileSummary {
     has_kept: bool,
     lost: Option<Lost>,
-    /// The file's length. An incomplete event at its end is part of the tail.
+    /// The file's length. An incomplete event at its end is truncated with the lost transactions.
     end: u64,
 }
 

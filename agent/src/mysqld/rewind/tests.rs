@@ -21,7 +21,7 @@ async fn executed(conn: &mut AdminConn) -> GtidSet {
         .unwrap()
 }
 
-/// A primary with one acknowledged row, and semi-sync on with nobody to acknowledge.
+/// Sets up a primary with one committed row, then enables semi-sync although it has no replica.
 async fn lonely_primary(tablet: &TestTablet) -> GtidSet {
     let mut admin = tablet.admin().await;
     admin
@@ -154,7 +154,7 @@ async fn a_tail_that_a_killed_start_may_have_committed_is_not_truncated() {
     assert_eq!(lost.count(), 1);
 }
 
-/// A first primary is deposed before any commit is acknowledged. With two tablets, a clone is no alternative.
+/// The first primary is replaced before any commit is acknowledged. With only two tablets, it cannot be cloned instead.
 #[tokio::test]
 async fn the_tail_is_truncated_even_if_no_transaction_of_the_epoch_survived() {
     let tablet = TestTablet::up("zone1-100").await;

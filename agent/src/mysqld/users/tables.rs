@@ -18,12 +18,12 @@ const READ: PrivilegeNames = &["SELECT"];
 /// MySQL also requires UPDATE for a locking read.
 const UPDATE: PrivilegeNames = &["SELECT", "UPDATE"];
 const CHANGE: PrivilegeNames = &["SELECT", "INSERT", "UPDATE", "DELETE"];
-/// Routers empty a lookup table after a TRUNCATE of its owner.
+/// The privileges to empty a lookup table, which routers do after a TRUNCATE of the table that owns it.
 const CLEAR: PrivilegeNames = &["SELECT", "DELETE"];
-/// If routers created the lookup table, they also alter it when the types of the owner's columns change.
+/// The privileges for a lookup table that routers created: they also alter it when its owner's column types change.
 const RETYPE: PrivilegeNames = &["SELECT", "DELETE", "ALTER"];
 
-/// The privileges that the rights `read`, `write` and `ddl` need.
+/// The MySQL privileges on a sequence or lookup table that each of the rights `read`, `write` and `ddl` needs.
 #[derive(Clone, Copy, Debug)]
 struct Needed {
     read: PrivilegeNames,
@@ -60,7 +60,7 @@ pub(super) struct Vschemas<'a> {
     by_keyspace: BTreeMap<&'a str, Vec<Keyspace>>,
 }
 
-/// The schemas of a keyspace's shards, and those that a workflow will switch to, which need the grants beforehand.
+/// The schemas of a keyspace's shards, plus those that a workflow is about to switch to, which need grants in advance.
 pub(super) fn schemas_of(route: &KeyspaceRoute) -> impl Iterator<Item = &String> {
     let coming = route.workflows.iter().flat_map(|it| &it.other_schemas);
     route.shards.iter().map(|it| &it.schema).chain(coming)

@@ -139,7 +139,7 @@ async fn a_locked_out_replica_acknowledges_nothing_until_it_is_unlocked() {
     assert_eq!(value(&mut ours, DUMPS).await, "0");
 }
 
-/// Such a login may have read its account before the lock, and could succeed after it.
+/// A login in progress may have read its account before ACCOUNT LOCK, and could still succeed afterwards.
 #[tokio::test]
 async fn a_login_that_began_before_the_lock_is_waited_for() {
     let source = TestTablet::up("z-1").await;

@@ -312,8 +312,8 @@ async fn changed_accounts_are_repaired_without_binary_logging() {
     assert_eq!(value(&mut admin, closed).await, "1");
 }
 
-/// After a clone all passwords look changed. A busy replica often cannot be made read-only again in time, and each
-/// attempt stalls its applier. If every attempt set the passwords again, it would never catch up.
+/// After a clone all passwords look changed. On a busy replica a repair often times out while restoring read-only, and
+/// stalls the applier. If every retry set the passwords again, the replica would never catch up.
 #[tokio::test]
 async fn an_account_is_not_repaired_again_after_an_attempt_that_failed_later() {
     let tablet = TestTablet::up("zone1-100").await;
@@ -424,7 +424,7 @@ async fn an_account_that_cannot_be_changed_does_not_block_changes_to_others() {
     .unwrap();
 }
 
-/// The test sets up the internal accounts as commit 9ad0ab6 created them.
+/// The test sets up the internal accounts as Vitrail's first version (commit 9ad0ab6) created them.
 #[tokio::test]
 async fn user_accounts_are_also_created_on_tablets_from_the_first_version() {
     let tablet = TestTablet::up("zone1-100").await;

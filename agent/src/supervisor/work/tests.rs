@@ -127,7 +127,7 @@ impl Pair {
         waiting
     }
 
-    /// The action that the core chooses at time `now_ms`.
+    /// The action that the agent's decision logic chooses for the primary at time `now_ms`.
     async fn next(&mut self, memory: &mut Memory, now_ms: u64) -> Option<Action> {
         let interest = Interest {
             ackers: memory.is_late(now_ms),

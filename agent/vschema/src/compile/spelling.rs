@@ -14,7 +14,7 @@ pub(super) fn lower(name: &[u8]) -> Vec<u8> {
 }
 
 impl CompiledKeyspace {
-    /// The canonical spelling of a table name: that of its vschema entry, or else the one that the servers list.
+    /// The canonical letter case of a table name: as in its vschema entry, or else as the servers store it.
     pub fn spelling<'a>(&self, name: &'a [u8]) -> Cow<'a, [u8]> {
         match self.name_case {
             Some(NameCase::Insensitive) => self.spelling_without_case(name),
@@ -30,7 +30,7 @@ impl CompiledKeyspace {
         Cow::Owned(self.spellings.get(&lower).cloned().unwrap_or(lower))
     }
 
-    /// Whether [`Self::spelling`] depends on `name_case` for this name, while that is still unknown.
+    /// Whether resolving this table name depends on `lower_case_table_names`, which is not known yet.
     pub fn is_in_doubt(&self, name: &[u8]) -> bool {
         self.name_case.is_none() && *self.spelling_without_case(name) != *name
     }
@@ -39,7 +39,7 @@ impl CompiledKeyspace {
         one == other || self.name_case == Some(NameCase::Insensitive) && lower(one) == lower(other)
     }
 
-    /// Fails if the table has a second entry under another spelling.
+    /// Fails if the vschema has a second entry for this table, whose name differs only in letter case.
     pub fn check_single_entry(&self, name: &[u8]) -> Result<(), String> {
         // The search below is too slow to repeat for each of thousands of tables.
         if self.name_case != Some(NameCase::Insensitive)

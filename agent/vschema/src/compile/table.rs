@@ -22,7 +22,7 @@ impl Compiler<'_> {
         let kind = self.kind();
         let pinned = self.pinned();
         self.check_columns();
-        // A sequence that is not pinned has already been reported.
+        // A sequence table without a pinned keyspace id has already been reported, so do not report it again.
         let is_placed = kind != TableKind::Ordinary || !self.table.pinned.is_empty();
         let name = self.name;
         if self.keyspace.sharded && !is_placed && self.table.column_vindexes.is_empty() {

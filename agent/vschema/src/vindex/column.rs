@@ -22,7 +22,7 @@ pub(super) enum Column {
     ReverseBits,
     StaticMap {
         numbers: BTreeMap<u64, u64>,
-        /// The function for numbers that are not in the map.
+        /// The vindex function for numbers that are not in the static map.
         fallback: Option<Box<Column>>,
     },
     LooseXxHash,
@@ -129,7 +129,7 @@ fn static_map(params: &mut ParamReader<'_>) -> Result<Column, VindexError> {
         let fallback = None;
         return Ok(Column::StaticMap { numbers, fallback });
     };
-    // The fallback gets no params, so it cannot be another static map.
+    // The fallback function gets no params, so it cannot itself be a `numeric_static_map`.
     let none = super::Params::new();
     let fallback = Column::new(name, &mut ParamReader::new(name, &none))?;
     let fallback = fallback.ok_or_else(|| params.wrong("fallback_type", OF_ONE_COLUMN))?;

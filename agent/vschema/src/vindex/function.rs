@@ -161,7 +161,7 @@ impl Function {
         }
     }
 
-    /// Whether [`Function::value`] works.
+    /// Whether a keyspace id can be mapped back to its column value.
     pub fn is_reversible(&self) -> bool {
         use Column::{Binary, Hash, Numeric, ReverseBits};
         matches!(self.0, Kind::Column(Binary | Hash | Numeric | ReverseBits))
@@ -181,7 +181,6 @@ impl Function {
         }
     }
 
-    /// The number of columns that the function takes.
     pub fn column_count(&self) -> usize {
         match &self.0 {
             Kind::Multicol(columns) => columns.len(),
@@ -236,7 +235,7 @@ fn in_region(region: Option<u64>, id: Value<'_>, bytes: usize) -> Option<Keyspac
 }
 
 impl Parts {
-    /// Concatenates the hashes of all complete parts, and of the remainder too if `is_complete`.
+    /// Builds a keyspace id from the hashes of the key's complete parts, and of its remainder too if `is_complete`.
     fn id(&self, key: &[u8], is_complete: bool) -> KeyspaceId {
         let mut id = Vec::with_capacity(key.len());
         let mut start = 0;

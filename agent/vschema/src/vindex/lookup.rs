@@ -16,7 +16,7 @@ pub struct Lookup {
     /// The lookup table's column that gives the keyspace id: see [`Lookup::id`].
     pub to: String,
     pub is_unique: bool,
-    /// Whether lookup rows are written in separate transactions, before and after the owner's: see `consistent_lookup`.
+    /// Whether this is a `consistent_lookup`, whose rows are written in separate transactions around the owner row's.
     pub is_consistent: bool,
     /// Whether `from` holds a hash of the text instead of the text: see [`Lookup::key`].
     pub is_of_loose_text: bool,
@@ -33,7 +33,7 @@ pub struct Lookup {
     pub no_verify: bool,
     /// Whether lookup rows are committed at once, independently of the transaction, and are never deleted.
     pub autocommit: bool,
-    /// Like `autocommit`, for a statement that writes to several shards.
+    /// Whether lookup rows are committed at once even if their statement writes to several shards.
     pub multi_shard_autocommit: bool,
 }
 

@@ -8,12 +8,12 @@
 #[cfg(test)]
 mod table;
 
-/// A range of characters with one list of weights: see [`RANGES`].
+/// One entry of [`RANGES`]: the first character of a range (3 bytes), and the range's collation weights (3 bytes).
 type Range = [u8; 6];
 /// Up to three characters, and their weights.
 type Contraction = [u8; 12];
 
-/// Sorted by first character (3 bytes, whose top bit means that the last weight grows per character), then a `Weights`.
+/// The character ranges, sorted by first character. Its top bit means that the last weight grows with each character.
 static RANGES: &[Range] = include_bytes!("unicode/ranges.bin").as_chunks().0;
 /// Character sequences whose weights differ from those of their characters, sorted.
 static CONTRACTIONS: &[Contraction] = include_bytes!("unicode/contractions.bin").as_chunks().0;
@@ -21,12 +21,12 @@ static CONTRACTIONS: &[Contraction] = include_bytes!("unicode/contractions.bin")
 static LISTS: &[[u8; 3]] = include_bytes!("unicode/lists.bin").as_chunks().0;
 
 const FLAG: u32 = 1 << 23;
-/// The smallest character that occurs second in a contraction.
+/// The smallest character that is second in any multi-character sequence with its own weights (a contraction).
 const SECOND_MIN: char = '\u{B7}';
 /// The weight of each ASCII character, or zero if it has none.
 static ASCII: [u16; 128] = ascii();
 
-/// Either one weight or, if `FLAG` is set, a count (7 bits) and an offset into `LISTS` (16 bits).
+/// A character's collation weights: one weight or, if `FLAG` is set, a count (7 bits) and offset into `LISTS` (16).
 #[derive(Clone, Copy)]
 struct Weights(u32);
 

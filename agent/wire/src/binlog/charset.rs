@@ -14,7 +14,7 @@ pub fn statement_charset(event: &[u8]) -> &'static str {
         .map_or("utf8mb4", |it| it.character_set)
 }
 
-/// Reads status variable 4. Only the flags, SQL mode, catalog and AUTO_INCREMENT settings can precede it.
+/// Reads the client collation (status variable 4). Only flags, SQL mode, catalog and AUTO_INCREMENT precede it.
 fn client_collation(event: &[u8]) -> Result<u16, Malformed> {
     let mut reader = PayloadReader::new(event);
     reader.take(EVENT_HEADER_LENGTH + 11)?;

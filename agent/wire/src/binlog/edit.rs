@@ -89,7 +89,7 @@ pub fn at_offset(event: &[u8], offset: u32, checksums: (bool, bool)) -> Result<V
     let kind = EventHeader::parse(&event)?.kind;
     event[POSITION_OFFSET..POSITION_OFFSET + 4]
         .copy_from_slice(&offset.wrapping_add(length as u32).to_le_bytes());
-    // Clear the logical timestamps, which a replica would assume to come from one server. It then applies in order.
+    // Clear the logical timestamps, which are valid only within one server's log. A replica then applies serially.
     const LOGICAL_TIMES: usize = EVENT_HEADER_LENGTH + 1 + 16 + 8 + 1;
     if kind == EventType::GTID
         && let Some(times) = event.get_mut(LOGICAL_TIMES..LOGICAL_TIMES + 16)
@@ -135,7 +135,7 @@ impl ChosenTables {
         Ok(())
     }
 
-    /// The table map and the event, if this event has changed rows of a chosen table.
+    /// Returns the table map and the row event as one statement, if the event changes rows of a selected table.
     pub fn statement(
         &self,
         event: &[u8],

@@ -4,10 +4,10 @@ use crate::{Malformed, PayloadReader};
 
 const NON_BLOCK: u16 = 1;
 const BY_GTID: u16 = 4;
-/// The marker in the first and last byte of the UUID count of a GTID set with tags.
+/// The marker of a GTID set with tags: a 1 in both the first and the last byte of its 8-byte UUID count.
 const TAGGED: u64 = 1 << 56 | 1;
 
-/// The transactions of one source, as inclusive intervals.
+/// The GTID numbers of one source server, as inclusive intervals.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Intervals {
     pub sid: [u8; 16],

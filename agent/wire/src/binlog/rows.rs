@@ -82,7 +82,7 @@ fn size(kind: u8, metadata: &mut PayloadReader<'_>) -> Result<Size, Malformed> {
         242 | 245 | 252 | 255 => Size::Prefixed(byte()?.min(4)),
         STRING => match (byte()?, byte()?) {
             (real, length) if real == ENUM.into() || real == SET.into() => Size::Fixed(length),
-            // Two bits of the type are borrowed for lengths above 255.
+            // For CHAR columns longer than 255 bytes, MySQL stores the two high bits of the length in the type byte.
             (real, length) => prefix(((real & 0x30) ^ 0x30) << 4 | length),
         },
         _ => return Err(Malformed("table with a column of an unknown type")),

@@ -33,7 +33,7 @@ pub struct Begin {
 pub enum Event<'a> {
     Format,
     Heartbeat,
-    /// Any other event between two transactions.
+    /// An event outside a transaction that needs no special handling.
     Between,
     Begin(Begin),
     Table {
@@ -44,11 +44,11 @@ pub enum Event<'a> {
         schemas: Vec<&'a [u8]>,
         text: &'a [u8],
     },
-    /// Any other event inside a transaction.
+    /// An event inside a transaction that needs no special handling.
     Inside,
 }
 
-/// Takes the events of one dump in order, and verifies the checksums of those in transactions.
+/// Reads the events of one binary log stream in order, and verifies the checksums of those in transactions.
 #[derive(Debug, Default)]
 pub struct StreamReader {
     has_checksums: bool,
@@ -247,7 +247,7 @@ pub fn rotation(server_id: u32, file: &str, format: &[u8]) -> Vec<u8> {
     event
 }
 
-/// Removes a transaction's table maps and row events, and updates its GTID event's length. `None` if no untagged GTID.
+/// Removes a transaction's table maps and row events, and updates its length. `None` unless it has an untagged GTID.
 #[must_use]
 pub fn without_rows(events: &[&[u8]], has_checksums: bool) -> Option<Vec<Vec<u8>>> {
     let is_kept = |event: &&&[u8]| EventHeader::parse(event).is_ok_and(|it| !it.kind.is_of_rows());
@@ -259,7 +259,7 @@ pub fn without_rows(events: &[&[u8]], has_checksums: bool) -> Option<Vec<Vec<u8>
     let length = kept.iter().map(Vec::len).sum::<usize>() as u64;
     let gtid = kept.first_mut()?;
     let field = length_field(gtid).ok()?;
-    // The smaller number fits the field's existing width, so the event's own length does not change.
+    // The new transaction length is smaller and fits the existing field, so the GTID event keeps its size.
     let width = field.len();
     gtid.get_mut(field)?
         .copy_from_slice(length.to_le_bytes().get(..width)?);

@@ -9,7 +9,6 @@ const NEW: Capabilities = Capabilities::PROTOCOL_41
     .with(Capabilities::DEPRECATE_EOF)
     .with(Capabilities::SESSION_TRACK);
 
-/// Builds an answer packet by packet.
 #[derive(Default)]
 struct Wire(Vec<u8>, u8);
 
@@ -208,7 +207,7 @@ fn a_multi_result_response_is_scanned_to_its_last_result() {
     );
 }
 
-/// After the OUT parameters of a CALL, old clients get an EOF without the more-results flag, although an OK follows.
+/// After a CALL's OUT parameters, the EOF packet lacks the more-results flag, although an OK packet follows.
 #[test]
 fn the_response_to_a_call_continues_after_its_out_parameters() {
     let flags = ServerStatus::PS_OUT_PARAMS.with(ServerStatus::MORE_RESULTS);
@@ -277,7 +276,7 @@ fn a_response_that_opens_a_cursor_ends_without_rows() {
     );
 }
 
-/// A flag after the column count says whether definitions follow. Old clients get the EOF after them either way.
+/// A flag after the column count says whether definitions follow. Without `DEPRECATE_EOF`, an EOF follows either way.
 #[test]
 fn results_without_column_definitions_are_scanned() {
     let none = ServerStatus::default();

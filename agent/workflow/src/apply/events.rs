@@ -39,9 +39,9 @@ pub async fn work(process: &mut Process, kind: &impl MoveKind) -> Result<()> {
     }
 }
 
-/// Works as the giver or the taker, and returns when the role changes.
+/// Works as the move's source (giver) or destination (taker), and returns when a switch reverses the roles.
 async fn give_or_take(process: &mut Process, kind: &impl MoveKind) -> Result<()> {
-    // Take the current order first, so that any error is reported for that order.
+    // Take the coordinator's current order first, so that any error is reported for that order.
     Job::take(process, Default::default())?;
     let case = Session::open(&process.server).await?.name_case().await?;
     let job = Job::take(process, case)?;

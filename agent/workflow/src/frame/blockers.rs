@@ -24,7 +24,7 @@ pub async fn kill(helper: &mut Session, blockers: &[[String; 3]]) {
             user,
             "killing a session that blocks a forced switch"
         );
-        // It may have ended by itself.
+        // An error is ignored: the connection may have ended already.
         let _ = helper.run(&format!("KILL {connection}")).await;
     }
 }

@@ -191,7 +191,7 @@ impl Reading {
         };
         let mut wrong = misconverted(session, places, flow, range, [source, target]).await?;
         if let Some(mut opposite) = opposite.filter(|_| !wrong.is_empty()).cloned() {
-            // The range's bounds are written in the first flow's time zone.
+            // The range's bounds are literals in the time zone of `flow`, so `opposite` must use that zone too.
             opposite.needs_local_time = flow.needs_local_time;
             let also = misconverted(session, places, &opposite, range, [target, source]).await?;
             wrong.retain(|it| also.contains(it));

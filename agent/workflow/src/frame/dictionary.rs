@@ -110,7 +110,7 @@ impl Session {
         self.size_where(&is_named(name)).await
     }
 
-    /// The same for all tables that meet a condition.
+    /// InnoDB's estimates of rows and bytes, summed over all tables that meet a condition.
     pub async fn size_where(&mut self, condition: &str) -> Result<(u64, u64)> {
         let sql = format!(
             "SELECT SUM(table_rows), SUM(data_length + index_length) FROM information_schema.tables WHERE {condition}"
@@ -155,7 +155,7 @@ impl Session {
     ) -> Result<Option<RowKey>> {
         let (key, mut to) = (&flow.source_key, None::<RowKey>);
         let offset = rows.div_ceil(flow.sources.len() as u64) - 1;
-        // Each source can only shorten the range, so the server does all comparisons of keys.
+        // Each source table is searched only up to the end found so far, so MySQL does all key comparisons.
         for source in &flow.sources {
             let sql = format!(
                 "SELECT {} FROM {source} FORCE INDEX ({}) WHERE {} ORDER BY {} LIMIT 1 OFFSET {offset}",

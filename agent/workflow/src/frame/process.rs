@@ -1,4 +1,4 @@
-//! The loop of a workflow's process: it follows the newest order, and reports. It keeps nothing that a restart would need.
+//! The main loop of a workflow's process: runs the coordinator's newest order and reports. It has no durable state.
 
 use std::{path::PathBuf, time::Duration};
 
@@ -16,7 +16,7 @@ use crate::error::{Error, Result};
 
 const RETRY_PAUSE: Duration = Duration::from_millis(500);
 
-/// How the taker reaches the giver's server.
+/// The credentials with which the target primary of a move connects to the source primary.
 pub struct Peer {
     pub tls: ClientTls,
     /// The account that reads and locks tables.
@@ -33,11 +33,11 @@ pub struct Process {
     pub(crate) inputs: watch::Receiver<WorkflowInput>,
     reports: watch::Sender<WorkflowReport>,
     pub(crate) report: WorkflowReport,
-    /// After an error that passes by itself.
+    /// The pause before a retry after a temporary error.
     pub(crate) retry_pause: Duration,
-    /// The last order for which a switch was attempted. Each order gets one attempt.
+    /// The number of the last coordinator order for which a switch was attempted. Each order gets one attempt.
     pub(crate) attempted: u64,
-    /// The verifier of the last switch. It exists from the switch until the verification ends.
+    /// Compares the old and new tables after the workflow's last switch. None once that verification has ended.
     pub(crate) verifier: Option<Box<Verifier>>,
 }
 
@@ -79,7 +79,7 @@ impl Process {
         }
     }
 
-    /// `work` goes on from what the server has, and returns when its next step needs new sessions.
+    /// Calls `work` in a loop. Each call resumes from the state on the server, and returns when it needs new sessions.
     pub(crate) async fn run(mut self, work: impl AsyncFn(&mut Self) -> Result<()>) {
         while self.inputs.has_changed().is_ok() {
             let Err(error) = Box::pin(work(&mut self)).await else {
@@ -107,14 +107,14 @@ impl Process {
         }
     }
 
-    /// Of the newest order. It takes that order only if it cannot read it, so that the error is reported under it.
+    /// The newest order's workflow kind. An unreadable order is marked as taken, so the error is reported for it.
     pub(crate) fn kind(&mut self) -> Result<Kind> {
         let order = self.inputs.borrow().order.clone().unwrap_or_default();
         let workflow = workflow_of(&order).inspect_err(|_| drop(self.take_order()));
         Ok(workflow?.kind)
     }
 
-    /// The newest order, and whether it is new. From now on the report is about it.
+    /// Returns the coordinator's newest order, and whether it is new. Later status reports refer to that order.
     pub(crate) fn take_order(&mut self) -> (WorkflowOrder, bool) {
         let (input, report) = (self.inputs.borrow_and_update(), &mut self.report);
         let is_new = number_of(&input).1 != report.order;
@@ -148,7 +148,7 @@ impl Process {
         self.publish();
     }
 
-    /// The other primary of a move, with one of the peer's accounts.
+    /// The address of the other primary in a move between replica sets, with `account` to log in there.
     pub(crate) fn peer_server(&self, account: &Account) -> Result<Server> {
         let missing = || Error::Temporary("the other replica set has no primary".to_owned());
         let endpoint = peer_address(&self.inputs.borrow()).ok_or_else(missing)?;

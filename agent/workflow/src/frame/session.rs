@@ -18,7 +18,7 @@ use crate::plan::{
 
 /// The statement timeout. A statement copies few rows, but its commit may wait for a replica, and a row may be huge.
 const STATEMENT_TIME_MAX: Duration = Duration::from_secs(3_600);
-/// Bounds the keys in one statement.
+/// The maximum total size of the row keys in one statement.
 pub const BATCH_BYTES_MAX: usize = 512 << 10;
 /// A condition on a user name in `performance_schema` that matches applications, not internal accounts.
 pub const IS_APPLICATION: &str =
@@ -35,7 +35,7 @@ const SETTINGS: &str = "SET SESSION transaction_isolation = 'READ-COMMITTED', au
 
 pub struct Session {
     pub connection: Connection,
-    /// The last statement of [`Self::adapt_to`].
+    /// The SET statement that [`Self::adapt_to`] ran last, so that it is not repeated.
     adapted: String,
 }
 

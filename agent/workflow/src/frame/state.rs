@@ -1,5 +1,5 @@
-//! The schema in which a workflow keeps its state. It is replicated with the copy, so a new primary goes on from what it
-//! has. Each way of applying changes has its own tables there.
+//! The schema in which a workflow keeps its state. It is replicated with the copied rows, so a new primary can resume
+//! from it. The key-based and the event-based copy each have their own tables there.
 
 use vt_proto::workflow::SCHEMA_PREFIX;
 

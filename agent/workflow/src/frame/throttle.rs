@@ -1,4 +1,4 @@
-//! Lets a copy or a comparison yield to applications: measures their load, and asks [`Throttle`] what follows from it.
+//! Slows a copy or comparison down for applications: measures their load and passes it to [`Throttle`].
 
 use std::time::{Duration, Instant};
 
@@ -8,7 +8,7 @@ use super::session::{IS_APPLICATION, Session, number};
 use crate::error::Result;
 use crate::plan::throttle::{Load, Throttle};
 
-/// Until it is asked again after a refusal.
+/// How long to wait before asking the throttle again after it has refused more work.
 pub const THROTTLE_PAUSE: Duration = Duration::from_millis(50);
 
 pub struct Pacer {

@@ -1,4 +1,4 @@
-//! Compares old and new tables in a snapshot that was opened while a switch kept both from changing.
+//! Compares old and new tables in a snapshot that was opened while a workflow's switch blocked writes to both.
 
 use std::time::Instant;
 
@@ -37,7 +37,7 @@ impl Session {
         self.run("SAVEPOINT unlocked").await.map(drop)
     }
 
-    /// Releases metadata locks but keeps the snapshot. Otherwise DDL, and all behind it, would wait for the comparison.
+    /// Releases metadata locks but keeps the snapshot, so that DDL, and queries queued behind it, need not wait.
     async fn release_metadata_locks(&mut self) -> Result<()> {
         self.run("ROLLBACK TO unlocked").await.map(drop)
     }

@@ -23,7 +23,7 @@ const SMALL_BYTES_MAX: u64 = 8 << 20;
 /// After this many instant changes, MySQL before 9.1 has to rebuild a table.
 const ROW_VERSIONS_MAX: u64 = 64;
 
-/// With its statement, which carries the settings of the session that asked for it.
+/// The online schema change workflow. Holds the ALTER TABLE statement, with the requesting session's settings.
 pub struct AlterTable(pub String);
 
 impl CopyKind for AlterTable {
@@ -76,8 +76,8 @@ impl CopyKind for AlterTable {
         for home in &job.places.old_homes {
             let name = Name::new(home, &change.table);
             if !session.exists(&name).await? {
-                // This stops only a workflow. A direct change is left to MySQL: an earlier statement may create the
-                // table.
+                // A missing table stops only a workflow. Direct DDL is left to MySQL: an earlier statement may create
+                // the table.
                 checked.problems.push(format!(
                     "table {}.{} does not exist",
                     job.workflow.keyspace, change.table

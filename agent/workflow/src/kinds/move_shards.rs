@@ -52,7 +52,7 @@ impl MoveKind for MoveShards {
         own.ddl(job.workflow.id, &sql).await
     }
 
-    /// Before the first switch no router knows the taker's schemas, so nothing is parked.
+    /// The target's tables that are renamed until the switch. None before the first: no router knows those schemas.
     async fn parked_tables(&self, source: &mut Session, job: &Job) -> Result<Vec<Vec<String>>> {
         let mut tables = Vec::new();
         for schema in job.peer_schemas.iter().filter(|_| job.round() > 0) {
@@ -62,7 +62,7 @@ impl MoveKind for MoveShards {
         Ok(tables)
     }
 
-    /// Shards only become read-only, because renames would lengthen the pause.
+    /// Closes or opens the shards by making their schemas read-only. Renaming tables would lengthen the write pause.
     async fn set_closed(&self, sessions: &mut [Session], job: &Job, is_closed: bool) -> Result<()> {
         let (id, count) = (job.workflow.id, sessions.len());
         let schemas = &if is_closed {

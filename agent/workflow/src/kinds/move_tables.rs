@@ -1,4 +1,4 @@
-//! Moves tables into the schema of another keyspace. A table cannot be made read-only, so a closed copy is a parked one.
+//! Moves tables to another keyspace's schema. A table cannot be made read-only, so the unused copy is renamed.
 
 use vt_backup::tables::Table;
 use vt_proto::{moves::parked_name, wire::WorkflowCheckResult as Checked, workflow::Mark};
@@ -109,7 +109,7 @@ impl MoveKind for MoveTables {
         Ok(open.is_empty())
     }
 
-    /// Drops these tables, whether they have their real or their parked names.
+    /// Drops the moved tables in `schema`, under their real names or the names that they have while not in use.
     async fn drop_copy(&self, session: &mut Session, job: &Job, schema: &str) -> Result<()> {
         let is_meant = |table: &Table| {
             let mut names = job.moved.tables.iter();

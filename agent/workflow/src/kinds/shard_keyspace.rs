@@ -28,7 +28,7 @@ impl CopyKind for ShardKeyspace {
         layouts::plan_tables(session, job, side, Extent::Keyspace).await
     }
 
-    /// The routers' counter table in the shards that the switch leads to, if they have one from earlier use.
+    /// Finds the routers' AUTO_INCREMENT counter table in the shards being switched to, if earlier use left one.
     async fn counters(
         &self,
         session: &mut Session,

@@ -85,8 +85,8 @@ pub fn plan(change: &TableChange, old: &Table, new: &Table) -> Result<Alteration
     Ok(Alteration { forward, back })
 }
 
-/// Returns the generated columns, or none if the change may alter any of their values. In that case MySQL computes them
-/// from columns that are compared.
+/// The generated columns to compare between old and new table. Empty if the schema change may alter any of their
+/// values: MySQL computes them from columns that are compared anyway.
 fn unaffected_generated(flow: &Flow, old: &Table, new: &Table) -> Vec<(Column, Column)> {
     let [before, after] =
         [old, new].map(|it| Vec::from_iter(it.columns.iter().filter(|it| it.is_generated)));

@@ -28,8 +28,8 @@ fn logged_as_statement(gtid: &GtidSet) -> Error {
     ))
 }
 
-/// A set of row keys, each with its flow's number. If a flow has extra columns, a key that now means another row or
-/// none is also stored under that number plus the number of flows, so that its new row does not inherit their values.
+/// A set of changed row keys, each with its flow's number. If the target has extra columns, a key whose row was deleted
+/// or replaced is also stored under `flow + number of flows`, so that a new row does not inherit them.
 pub trait KeySet: Sized {
     fn empty(&self) -> Self;
     fn is_empty(&self) -> bool;
@@ -44,7 +44,7 @@ struct Transaction<K> {
     /// maps for all locked tables come first, so only row events show who wrote where.
     is_own: bool,
     has_rows: bool,
-    /// The copy's tables that this transaction maps, by table id.
+    /// The copy's target tables that have a table map event in this transaction, by table id.
     targets: BTreeMap<u64, Name>,
     /// The source tables, by their ids in this transaction, each with its flow.
     tables: BTreeMap<u64, (usize, TableMap)>,
@@ -58,7 +58,7 @@ pub struct Changes<K> {
     pub keys: K,
     /// The GTIDs of all completely read transactions, and of all before the start position.
     pub seen: GtidSet,
-    /// The GTID of the workflow's last switch among those transactions.
+    /// The GTID of the workflow's last switch among the transactions in `seen`.
     pub switch: Option<GtidSet>,
     /// The GTID and keys of prepared transactions, by XID. Rows are logged at XA PREPARE but visible only at XA COMMIT.
     prepared: BTreeMap<Vec<u8>, (GtidSet, K)>,

@@ -64,12 +64,12 @@ impl Flow {
         )
     }
 
-    /// Why a copy in this environment would store other values than it should.
+    /// Why copying with this time zone or `sql_mode` would store wrong values, if it would.
     pub fn environment_problem(&self) -> Option<String> {
         let (environment, table) = (&self.environment, &self.table);
         // MySQL converts a TIMESTAMP via the session's zone, so one in the repeated DST hour would shift by an hour.
         let may_shift = self.needs_local_time && environment.utc_offset.is_none();
-        // The copy cannot use this mode, because the keys in the binary log are not padded.
+        // The copy cannot use PAD_CHAR_TO_FULL_LENGTH, because the keys in the binary log are not padded.
         let pads = environment.has_mode("PAD_CHAR_TO_FULL_LENGTH") && !self.is_exact;
         self.copied().iter().find_map(|(from, to)| {
             let (column, is_read) = (&from.name, self.adds_expressions || !has_same_type(from, to));

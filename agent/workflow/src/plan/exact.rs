@@ -15,7 +15,7 @@ fn size(column: &Column, at: usize) -> Option<u32> {
         .ok()
 }
 
-/// SQL for the value of `from` that yields an invalid text if `to` would alter the value. None: no check is needed.
+/// SQL that reads `from`, but yields invalid text, failing the copy, if `to` would round it. None: no check needed.
 pub fn unrounded(from: &Column, to: &Column) -> Option<String> {
     let value = quoted(&from.name);
     if has_same_type(from, to) {
@@ -76,7 +76,7 @@ fn stored(from: &Column, to: &Column, value: &str) -> Option<String> {
             // 0.10 has no exact FLOAT, but becomes 0.10 again when it is cast to the scale of the source column.
             match from.kind {
                 ColumnKind::Float | ColumnKind::Double => stored,
-                // As text, a FLOAT has six digits.
+                // MySQL converts a FLOAT to text with only six significant digits.
                 _ if is_text && is_float => format!(
                     "IF(LENGTH(TRIM('0' FROM REPLACE(ABS({rounded}), '.', ''))) <= 6, {rounded}, NULL)"
                 ),

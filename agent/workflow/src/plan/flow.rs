@@ -55,12 +55,12 @@ pub struct Sharding {
 #[derive(Clone, Debug)]
 pub struct Lookup {
     pub vindex: String,
-    /// One table, or one in each shard.
+    /// The lookup table: a single one, or one in each shard.
     pub tables: Vec<Name>,
     pub sharding: Option<Sharding>,
     /// The columns of the owner table that the lookup vindex indexes.
     pub values: Key,
-    /// The same columns under their names in the lookup table.
+    /// The indexed columns of `values`, under their names in the lookup table.
     pub from: Key,
     pub to: String,
     pub is_unique: bool,
@@ -141,7 +141,7 @@ pub fn needs_value(column: &Column) -> bool {
 /// For a string column, ALTER TABLE takes a number as it is displayed: 0.1 for a FLOAT, and with the zeros of ZEROFILL.
 /// For an ENUM or SET, it first takes a number as the name of a member, not as its position.
 fn converted(from: &Column, to: &Column) -> String {
-    // In MySQL 8.0.26, INSERT ... SELECT would add six zeros for the time.
+    // Converts a DATE to YYYYMMDD explicitly: in MySQL 8.0.26, INSERT ... SELECT would append 000000 for the time.
     if from.kind == ColumnKind::Date && is_integer(to) {
         return format!("{} + 0", quoted(&from.name));
     }

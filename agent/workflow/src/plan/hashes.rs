@@ -20,7 +20,7 @@ fn exact(column: &Column) -> String {
         _ if is_integer(column) => format!("{name} + 0"),
         // Local time is ambiguous: an hour repeats when daylight saving time ends.
         _ if kind == "timestamp" => format!("UNIX_TIMESTAMP({name})"),
-        // As text, a FLOAT has only six digits.
+        // MySQL converts a FLOAT to text with only six significant digits.
         ColumnKind::Float => format!("CAST({name} AS DOUBLE)"),
         _ if is_long => format!("SHA2({name}, 224)"),
         _ => name,
@@ -54,7 +54,7 @@ fn hashes(pairs: &[[String; 2]]) -> [String; 2] {
 }
 
 impl Flow {
-    /// The columns to compare. A column generated only in the source is skipped if the target keeps old values.
+    /// The column pairs to compare. Skips one generated only in the source if the target keeps its own values.
     fn compared(&self) -> impl Iterator<Item = &(Column, Column)> {
         self.copied()
             .iter()

@@ -37,7 +37,7 @@ pub enum Encoding {
 }
 
 impl Encoding {
-    /// None: the type cannot be part of a key.
+    /// The encoding of a key column's values. None: the column's type cannot be part of a key.
     pub fn of(column: &Column) -> Option<Self> {
         let sizes = column.definition.split(['(', ',', ')']).skip(1);
         let sizes: Vec<usize> = sizes.map_while(|it| it.parse().ok()).collect();
@@ -186,7 +186,7 @@ pub struct KeyColumn {
 }
 
 impl Key {
-    /// None: a column is missing, or has an unsuitable type.
+    /// Builds the key of these columns. None: a column is missing, or its type cannot be part of a key.
     pub fn of(table: &Table, index: &str, names: &[String]) -> Option<Self> {
         let column = |name: &String| {
             let position = table.position(name)?;

@@ -22,7 +22,7 @@ pub struct Layout {
     pub ranges: Vec<KeyRange>,
     /// The schema that currently holds the tables of each shard.
     pub schemas: Vec<String>,
-    /// Whether this is the new layout. Only then is an unsuitable vindex refused: resharding may replace it.
+    /// Whether this is the layout after resharding. Only there is an unsuitable vindex refused, not in the old one.
     pub is_new: bool,
     pub extent: Extent,
 }

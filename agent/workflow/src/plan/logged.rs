@@ -7,7 +7,7 @@ use vt_sql::ddl::{Words, changed_tables, decode};
 use vt_sql::{ClientCharset, Kind, LexOptions, classify};
 use vt_wire::binlog::charset::statement_charset;
 
-/// MySQL turns the version comments that it skips into plain ones, so all that are left in the log were run.
+/// Lexer options that read every `/*!...*/` comment as SQL: MySQL logs those that it skipped as plain comments.
 const OPTIONS: LexOptions = LexOptions {
     charset: ClientCharset::AsciiSafe,
     ansi_quotes: false,
@@ -44,7 +44,7 @@ impl<'a> Logged<'a> {
 
     /// The tables that this DDL may change, each with its schema if one is named. Compare them by `NameCase::may_mean`.
     pub fn changed_tables(&self) -> Vec<(Option<String>, String)> {
-        // The server writes some statements itself, in UTF-8. A prepared one may have been read under another sql_mode.
+        // Tries several charsets and modes: MySQL logs its own SQL in UTF-8, and sql_mode may change after PREPARE.
         let texts = [Some(&*self.decoded), str::from_utf8(self.text).ok()];
         let modes = [
             "",

@@ -42,7 +42,7 @@ impl Places {
         self.old_homes != self.new_homes
     }
 
-    /// The schema of the engine's own tables.
+    /// The name of the schema that holds the workflow's state tables.
     pub fn control(&self) -> String {
         format!("{SCHEMA_PREFIX}w{}", self.id)
     }

@@ -109,7 +109,7 @@ impl Replay {
         self.reader.is_inside()
     }
 
-    /// Where to resume once all changes are applied. It omits prepared transactions, so they are read again.
+    /// The binlog position to resume from. It omits prepared XA transactions, so that they are read again.
     pub fn position(&self) -> GtidSet {
         let prepared = self.prepared.values();
         prepared.fold(self.seen.clone(), |all, it| all.subtract(&it.gtid))
@@ -165,7 +165,7 @@ impl Replay {
         Ok(duty)
     }
 
-    /// Returns the schema's copy, unless that already contains the transaction being read.
+    /// Returns the copy of `schema`, unless the copy already contains the transaction being read.
     fn lacking(&self, schema: &[u8]) -> Option<&Copied> {
         self.schemas
             .get(schema)

@@ -33,7 +33,7 @@ pub fn resume(workflow: &Workflow, noted: Option<Noted>, side: Side) -> (bool, S
     };
     let start = match noted {
         Some(noted) if noted.switched != switched => Start::NoteSwitch,
-        // The operator ordered the cleanup when the other tables were in use, so nothing is dropped.
+        // The cleanup was ordered for the opposite switch state and would drop the tables in use, so it waits.
         _ if is_ending && workflow.switched != switched => Start::WaitForOrder,
         _ if is_ending => Start::Clean,
         _ if workflow.error.is_some() => Start::WaitForOrder,

@@ -66,7 +66,7 @@ impl Layouts {
             .map(|it| UniqueKey {
                 name: it.name.clone(),
                 columns: it.columns.clone(),
-                // `false` omits advice that applies only to empty tables.
+                // `is_plain: false` suppresses the advice that applies only to empty tables.
                 is_plain: false,
             });
         let keys = Keys {

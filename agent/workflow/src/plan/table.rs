@@ -63,7 +63,7 @@ pub struct Table {
     pub name: String,
     /// The columns, ordered as in the binary log. Their `default` only says whether there is a default.
     pub columns: Vec<Column>,
-    /// Only visible B-trees, the primary key first.
+    /// The table's visible B-tree indexes, the primary key first.
     pub indexes: Vec<Index>,
     /// The expressions of generated columns and functional indexes, as the server shows them.
     pub expressions: Vec<String>,

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use vt_proto::workflow::Pace;
 
-/// The copy pauses at this lag. The goal is under one second, and routing reports the lag only in steps.
+/// The copy pauses at this replica lag. It is well below the goal of 1 s, because lag is reported only in steps.
 const REPLICA_LAG_MS_MAX: u64 = 500;
 /// The limit for the mean statement time during the copy, in percent of the time without the copy.
 const SLOWDOWN_MAX: u128 = 120;
@@ -102,14 +102,14 @@ impl Throttle {
     }
 }
 
-/// The size of the next chunk, which is to take about 100 ms: a switchover waits for it.
+/// The rows for the next chunk, chosen so that it takes about 100 ms, because a switchover must wait for it.
 pub fn next_chunk_rows(rows: u64, took: Duration, rows_min: u64) -> u64 {
     let fitting = u128::from(rows) * 100_000 / took.as_micros().max(1);
     (fitting.min(u128::from(rows) * 2).min(20_000) as u64).max(rows_min)
 }
 
-/// On a busy server, or with many shards, the statements of a chunk take 100 ms however few rows it has. A chunk of less
-/// than 1 MiB would then only make the copy slower.
+/// The minimum rows per chunk: about 1 MiB, at most 1,000. On a busy server, or with many shards, a chunk takes 100 ms
+/// however few rows it has, so a smaller one would only slow the copy down.
 pub fn chunk_rows_min(table_rows: u64, table_bytes: u64) -> u64 {
     let row_bytes = table_bytes / table_rows.max(1);
     ((1 << 20) / row_bytes.max(1)).clamp(1, 1_000)

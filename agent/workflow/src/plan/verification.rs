@@ -13,8 +13,8 @@ use super::{flow::Flow, key::RowKey};
 /// Limits the list of differing rows, so that the rest of the message still fits into a record.
 const NAMES_LENGTH_MAX: usize = 600;
 
-/// The verification result of one switch, as stored on the primary. Before each switch, a verdict for the previous one
-/// is stored, so a switch without any verdict was made by a release that did not verify.
+/// The stored result of comparing old and new tables after a workflow's switch. One is also stored before each switch,
+/// so if there is none at all, the switch was made by a release that did not verify.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Verdict {
     /// The switch's GTID or, for a move, the switch's number.

@@ -23,7 +23,7 @@ const QUERY_TIMEOUT: u16 = 3024;
 pub enum Pace {
     /// Runs without pauses, because an operator is waiting.
     Fast,
-    /// Works a tenth of the time, and gives up a long scan, which DDL would have to wait for.
+    /// Works 10 % of the time, and aborts a long table scan, because DDL would have to wait for it.
     Slow,
 }
 
@@ -123,7 +123,7 @@ impl<'a> Pair<'a> {
             .then_some(Hold(session)))
     }
 
-    /// Unlocks; false if the lock was lost. Fails if the replica has another source, which the lock did not stop.
+    /// Unlocks; false if the lock was lost. Fails if the replica does not replicate from the locked server.
     pub async fn release(&mut self, mut hold: Hold) -> Result<bool> {
         let Ok(uuid) = hold.0.column("SELECT @@server_uuid").await else {
             return Ok(false);

@@ -18,7 +18,7 @@ use crate::{
 pub const NAMED_MAX: usize = 10;
 /// The row limit of a query. It is well above a range's size, because the replica may have many more rows there.
 const ROWS_MAX: usize = 50_000;
-/// The rows of a table without a usable key are grouped by their hashes.
+/// The number of hash buckets in which the rows of a table without a usable key are compared.
 const BUCKETS: u32 = 16_384;
 const DESCRIPTION_LENGTH_MAX: usize = 300;
 
@@ -35,10 +35,10 @@ pub struct Queries {
 fn bytes(column: &Column) -> String {
     let name = quoted(&column.name);
     match type_name(column) {
-        // As text, a FLOAT has only six digits.
+        // MySQL converts a FLOAT to text with only six significant digits.
         "float" | "double" => format!("CAST(CAST({name} AS DOUBLE) AS BINARY)"),
         "bit" | "enum" | "set" => format!("CAST(CAST({name} AS UNSIGNED) AS BINARY)"),
-        // CAST returns NULL above max_allowed_packet.
+        // Long values are not cast, because CAST returns NULL above max_allowed_packet.
         kind if kind.ends_with("blob") || kind.ends_with("text") || kind == "json" => name,
         _ => format!("CAST({name} AS BINARY)"),
     }
@@ -123,7 +123,7 @@ impl Queries {
         }
     }
 
-    /// The keys or buckets in which two answers to [`Self::digests`] differ.
+    /// The keys or hash buckets that differ between the primary's and the replica's result of [`Self::digests`].
     pub fn differing(&self, answers: &[Vec<Row>; 2]) -> BTreeSet<String> {
         let [primary, replica] = answers
             .each_ref()
@@ -149,7 +149,7 @@ impl Queries {
         )
     }
 
-    /// The differences between two answers to [`Self::rows_in`].
+    /// Describes the rows that differ between the primary's and the replica's result of [`Self::rows_in`].
     pub fn describe_rows(&self, answers: &[Vec<Row>; 2]) -> Vec<String> {
         if answers.iter().any(|it| it.len() == ROWS_MAX) {
             return vec![
@@ -180,7 +180,7 @@ impl Queries {
     }
 }
 
-/// The difference between two answers for one key, if there is one.
+/// Describes how one row differs between the primary and the replica. None if it is equal.
 pub fn describe_row(key: &Key, row: &str, answers: &[Vec<Row>; 2]) -> Option<String> {
     (answers[0] != answers[1]).then(|| {
         described(

@@ -234,7 +234,7 @@ impl Comparison<'_, '_> {
             .both("START TRANSACTION WITH CONSISTENT SNAPSHOT, READ ONLY")
             .await?;
         self.pair.both(&self.touch()).await?;
-        // Other engines have no snapshots, so they are read under the lock.
+        // Tables that are not InnoDB have no snapshots, so they are read while the lock is held.
         let (is_proven, found) = if self.is_innodb().await? {
             (
                 self.pair.release(hold).await?,

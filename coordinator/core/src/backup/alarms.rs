@@ -17,14 +17,14 @@ const LAG_MS_MAX: u64 = 30_000;
 /// The result of the leader's last scan of the backup store.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct StoreScan {
-    /// Every moment between these two can be restored.
+    /// Point-in-time recovery is possible to any time from `from_ms` to `until_ms`.
     pub from_ms: Option<u64>,
     pub until_ms: Option<u64>,
     /// The number of transactions after the newest backup that the archive lacks.
     pub gap_transactions: u64,
     /// Why the leader cannot use the store.
     pub problem: Option<String>,
-    /// The first problem that the last check found.
+    /// The first damage that the last check of the backup store found.
     pub damage: Option<String>,
 }
 

@@ -62,7 +62,7 @@ pub(super) fn decide(context: &BackupContext<'_>) -> Option<Commit> {
     })
 }
 
-/// The archiver stays unless it is silent or locked out, or is primary or drained while another tablet is neither.
+/// A better tablet to archive the binlog, if the current one is silent, locked out, or needlessly primary or drained.
 fn better_archiver<'a>(context: &BackupContext<'a>) -> Option<&'a TabletAlias> {
     let may_connect = |alias| {
         context.state.tablets.contains_key(alias) && !context.set.locked_out.contains(alias)

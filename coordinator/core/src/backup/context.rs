@@ -89,7 +89,7 @@ pub struct BackupContext<'a> {
 }
 
 impl<'a> BackupContext<'a> {
-    /// None where the set has no policy, or the policy's store was removed.
+    /// Builds the context. None if the replica set has no backup policy, or the policy's store was removed.
     pub fn of(
         state: &'a State,
         members: &'a SetMembers,
@@ -198,7 +198,7 @@ impl<'a> BackupContext<'a> {
         Backup::asked(set.clone(), id, self.policy.lineage, now_ms)
     }
 
-    /// Every commit writes the policy, so that two decisions about one set conflict and agents get their tasks.
+    /// Starts a commit that writes the backup policy, so that concurrent decisions conflict and agents get new tasks.
     pub(crate) fn with_policy(&self, change: impl FnOnce(&mut BackupPolicy)) -> Commit {
         let (mut commit, mut policy) = (Commit::default(), self.policy.clone());
         change(&mut policy);
@@ -219,14 +219,14 @@ impl<'a> BackupContext<'a> {
         commit
     }
 
-    /// `what` continues the sentence "backup ID ...".
+    /// A commit that stores the backup record, with the audit message "backup ID `what`".
     pub(crate) fn with_backup(&self, mut backup: Backup, kind: EventKind, what: &str) -> Commit {
         backup.changed_ms = self.now.unix_ms;
         let message = format!("backup {} {what}", backup.id);
         self.commit(RecordValue::Backup(backup), kind, message)
     }
 
-    /// `what` continues the sentence "ID ...".
+    /// A commit that stores the restore record, with the audit message "ID `what`".
     pub(crate) fn with_restore(&self, mut restore: Restore, kind: EventKind, what: &str) -> Commit {
         restore.changed_ms = self.now.unix_ms;
         let message = format!("{} {what}", restore.id);

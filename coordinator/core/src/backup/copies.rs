@@ -48,7 +48,7 @@ pub(super) fn decide(context: &BackupContext<'_>) -> Option<Commit> {
     })
 }
 
-/// Why a backup of the set has no tablet yet.
+/// Why a pending backup of the replica set has not been assigned to a tablet yet.
 pub fn waits_for(context: &BackupContext<'_>) -> Option<String> {
     let mut waiting = context
         .backups()

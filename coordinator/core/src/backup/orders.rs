@@ -56,7 +56,7 @@ pub fn tasks(state: &State, record: &Versioned<ReplicaSet>, alias: &TabletAlias)
     })
 }
 
-/// Whether the tablet must not work on the backup as it is, or is becoming, primary. Its promotion also ends the job.
+/// Whether the tablet must not work on the backup because it is, or is becoming, the primary.
 pub(super) fn is_in_the_way(set: &ReplicaSet, backup: &Backup, alias: &TabletAlias) -> bool {
     let is_primary = set.primary.as_ref() == Some(alias);
     match &set.phase {
@@ -89,7 +89,7 @@ fn source(state: &State, set: &ReplicaSetName) -> Option<BackupSource> {
     })
 }
 
-/// `host` is the replica set of the worker, which may run several parts of one restore.
+/// The job id of a restore. `host` is the worker's replica set, which may run several parts of one restore.
 pub(super) fn restore_job(restore: &Restore, host: &ReplicaSetName) -> JobId {
     let kind = match (restore.kind, restore.state) {
         (RestoreKind::Keyspace, _) => JobKind::Beside,

@@ -60,7 +60,7 @@ pub(crate) fn of_older_lineage(state: &State, report: &Report) -> Option<String>
     })
 }
 
-/// Fails an unfinished restore from a restored topology. It may have ended since, and must not replace data again.
+/// Marks an unfinished restore in a restored topology as failed: it may have ended since, and must not run twice.
 pub(crate) fn interrupted(mut restore: Restore) -> Restore {
     if restore.is_under_way() {
         restore.state = RestoreState::Failed;
@@ -71,7 +71,7 @@ pub(crate) fn interrupted(mut restore: Restore) -> Restore {
     restore
 }
 
-/// Whether a tablet has transactions, or may have while its mysqld is down.
+/// Whether a tablet has any transactions. If its mysqld is down, whether it may have some.
 pub(crate) fn has_data(report: &Report) -> bool {
     match &report.gtid {
         Some(gtid) => !gtid.executed.is_empty() || !gtid.received.is_empty(),

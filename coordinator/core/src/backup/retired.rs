@@ -14,7 +14,7 @@ use vt_proto::{
 
 use crate::{failover::membership::forming_set, log::state::State, workflow::history};
 
-/// A placeholder in a `Scene` for a deleted replica set's record. It has no primary, so no decision is made for it.
+/// A placeholder for a deleted replica set's record. It has no primary, so no decision is made for it.
 pub(super) static NO_SET: LazyLock<ReplicaSet> =
     LazyLock::new(|| forming_set("deleted".parse().expect("a valid name")));
 

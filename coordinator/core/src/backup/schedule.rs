@@ -1,4 +1,4 @@
-//! Decides when a backup or a test restore is due. Schedules are in UTC; a missed time is made up for once.
+//! Decides when a backup or a test restore is due. Schedules are in UTC; missed runs are replaced by a single one.
 
 use vt_proto::{
     audit::EventKind,
@@ -13,7 +13,7 @@ const AGAIN_MS: u64 = HOUR_MS;
 /// The maximum interval between test restores of the newest backup.
 const PROOF_MS: u64 = 7 * DAY_MS;
 
-/// The first scheduled time after this one.
+/// The first scheduled backup time after `after_ms`. None if there is no schedule.
 pub fn next_ms(rules: &BackupRules, after_ms: u64) -> Option<u64> {
     let every = rules.every_ms.filter(|every| *every > 0)?;
     Some(after_ms + every - (after_ms + every - rules.at_ms % every) % every)
@@ -27,7 +27,7 @@ pub(super) fn decide(context: &BackupContext<'_>) -> Option<Commit> {
     let newest = context.backups().filter(|it| it.is_usable()).last();
     let is_due = next_ms(rules, newest.map_or(0, |it| it.asked_ms))
         .is_some_and(|due| newest.is_none() || due <= context.now.unix_ms);
-    // After shards have moved here, their archive is useless without a backup, so one is due even without a schedule.
+    // The archive of shards that have just moved here is useless without a backup, so one is due even unscheduled.
     let mut arrived =
         moves::unfinished(context.state).filter(|it| it.0.switched && it.1.is_of_shards());
     let is_due = is_due

@@ -27,7 +27,7 @@ pub enum Finding {
     Deleted {
         id: String,
     },
-    /// The leader wants to delete unused objects, and does so only after this commit.
+    /// The leader is about to delete unused objects from the store. It starts only once this has been committed.
     CollectionBegins,
     CollectionEnds,
 }
@@ -40,7 +40,7 @@ pub fn note(context: &BackupContext<'_>, finding: Finding) -> Option<Commit> {
         Finding::Present { id, lineage, copy } => {
             let mut backup = Backup::asked(context.policy.set.clone(), id, lineage, copy.begin_ms);
             (backup.state, backup.copy) = (BackupState::Stored, Some(copy));
-            // It may have been pinned or kept as a monthly backup, so it is pinned until an operator decides.
+            // The backup may have been pinned or a monthly one, so it is pinned until an operator decides.
             backup.pinned = true;
             Some(context.with_backup(
                 backup,

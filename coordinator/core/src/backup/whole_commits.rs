@@ -19,7 +19,7 @@ use vt_proto::{
 pub const MARGIN_US: u64 = 2 * DECISION_SECONDS_MAX * 1_000_000;
 
 const CLOCK_DIFFERENCE_US_MAX: u64 = MARGIN_US / 2;
-/// The clock skew assumed for a decision without receipts, if no other commit shows the actual skew.
+/// The clock skew assumed for a commit whose branches wrote no receipt rows, if no other commit shows the skew.
 const CLOCK_DIFFERENCE_US_USUAL: u64 = 2_000_000;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -45,7 +45,7 @@ pub struct Mark {
 }
 
 impl Mark {
-    /// The other replica sets that this mark names.
+    /// The other replica sets of the atomic commit that this binary log entry (mark) names.
     pub fn sets(&self) -> &[ReplicaSetName] {
         match &self.step {
             XaStep::Prepare { decider } | XaStep::Commit { decider } => {
@@ -67,7 +67,7 @@ pub struct Log {
     pub archived_until_us: u64,
 }
 
-/// Which marks of a log are restored.
+/// Where a restore ends in one binary log, in terms of its atomic commit entries (marks).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Cut {
     pub restored: usize,
@@ -109,7 +109,7 @@ impl<'a> Trace<'a> {
         }
     }
 
-    /// The marks that must not be restored.
+    /// This commit's binlog marks that must not be restored, because its decision or one of its branches is not.
     fn orphans(&self, ends: &Ends<'a>, is_old: bool) -> Vec<(&'a ReplicaSetName, usize)> {
         if !self.is_decided(ends, is_old) {
             return self.commits.iter().map(|(set, at)| (*set, *at)).collect();
@@ -160,7 +160,7 @@ fn traces(logs: &BTreeMap<ReplicaSetName, Log>) -> Vec<Trace<'_>> {
     traces
 }
 
-/// For pairs of replica sets, how far the first clock can be ahead of the second, given that a mark follows its cause.
+/// For each pair of replica sets, how far the first clock can be ahead, judging by the order of commit steps.
 fn clock_leads<'a>(
     traces: &[Trace<'a>],
     logs: &BTreeMap<ReplicaSetName, Log>,
@@ -366,7 +366,7 @@ mod tests {
             // The clocks differ.
             ("D1 |", "| P1 C1", ["", ""]),
             ("| D1", "P1 C1 |", ["", ""]),
-            // One archive ends early. Dropping one commit can also drop another.
+            // One archive ends early. Leaving one commit out of the restore can force another out too.
             ("D1 |", "P1 |", ["", ""]),
             ("|", "P1 C1 |", ["", ""]),
             ("P2 D1 P3 C2 C3 |", "D2 D3 |", ["P2 C2", "D2"]),
@@ -379,7 +379,7 @@ mod tests {
             ("E1 |", "| +1", ["", ""]),
             ("D1 |", "| +3", ["", ""]),
             ("E1 |", "P1 | +40", ["", ""]),
-            // Another commit shows that the clocks agree.
+            // Commit 2 shows that the clocks of both replica sets agree.
             ("E1 E2 |", "P2 C2 | +0", ["E1 E2", "P2 C2"]),
         ] {
             let found = cuts(&logs(a, b), 0)

@@ -48,7 +48,7 @@ pub enum Decision {
         cluster_id: String,
         coordinators: Vec<Coordinator>,
     },
-    /// Ask the leader to register this data directory, then continue as for [`Decision::Follow`].
+    /// Ask the leader to register this data directory, then start empty and receive the state from the leader.
     Join { cluster_id: String },
     /// The group already knows this data directory. Start empty, and receive the state from the leader.
     Follow { cluster_id: String },
@@ -99,7 +99,7 @@ fn newest<'a>(groups: &[&'a Group]) -> Vec<&'a Group> {
     groups.iter().filter(is_newest).copied().collect()
 }
 
-/// Members may report different states of one group. Decisions based on facts that cannot change take priority.
+/// Decides from each member's view of the group. If they disagree, decisions that cannot become outdated win.
 fn by_groups(me: &Introduction, groups: &[&Group]) -> Decision {
     let mut decisions: Vec<Decision> = groups.iter().map(|group| by_group(me, group)).collect();
     decisions.sort_by_key(|decision| match decision {
@@ -221,7 +221,7 @@ mod tests {
         Some(Answer { from, group: None })
     }
 
-    /// The reply of a group member that records this directory for coordinator 1. `-` means leaving, `!` no record.
+    /// A test reply from a group that lists `directory_of_1` for coordinator 1. A `-` means leaving, `!` no record.
     fn in_group(id: u64, directory_of_1: &str, next: u64) -> Option<Answer> {
         let record = |id, directory: &str| Coordinator {
             id,

@@ -148,7 +148,7 @@ pub struct Member {
     last_heard_ms: BTreeMap<u64, u64>,
     /// Ticks since the last message from any other member.
     lonely_ticks: u32,
-    /// The newest format that each other member supports.
+    /// The newest version of the stored data format that each other member supports.
     heard_formats: BTreeMap<u64, u32>,
     /// Addresses that other members have announced in their messages, where the local records differ or lack them.
     heard_addresses: BTreeMap<u64, String>,
@@ -239,7 +239,6 @@ impl Member {
         self.core_leads
     }
 
-    /// The member's current Raft term.
     pub fn term(&self) -> u64 {
         self.peer.term()
     }

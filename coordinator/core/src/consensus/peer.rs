@@ -103,7 +103,7 @@ pub enum ProposeError {
     TooLarge,
 }
 
-/// The raft library refused to start or to go on.
+/// The Raft library failed to start or to continue.
 #[derive(Debug, thiserror::Error)]
 pub enum PeerError {
     #[error("the stored log is not usable: {reason}")]
@@ -266,8 +266,8 @@ impl Peer {
         Ok(())
     }
 
-    /// False while a snapshot from the leader is being written to disk. The library counts it as applied only after
-    /// that, and panics if it campaigns earlier, because the entries that it wants to scan are gone.
+    /// Whether this member may start an election. Not while a snapshot from the leader is being written to disk: the
+    /// Raft library would scan entries that the snapshot has replaced, and panic.
     fn may_campaign(&self) -> bool {
         let mut unpersisted = self.unpersisted.iter();
         self.electable && unpersisted.all(|(_, snapshot)| snapshot.is_none())
@@ -397,7 +397,7 @@ impl Peer {
         self.keep_election_ticks();
     }
 
-    /// The committed entries up to `index` were applied.
+    /// Tells Raft that the committed entries up to `index` have been applied.
     pub fn applied(&mut self, index: u64) {
         self.node.advance_apply_to(index);
         self.keep_election_ticks();
@@ -527,7 +527,6 @@ impl Peer {
         self.is_leader() && self.node.raft.apply_to_current_term()
     }
 
-    /// The leader's id, if this member knows it.
     pub fn leader_id(&self) -> Option<u64> {
         Some(self.node.raft.leader_id).filter(|id| *id != raft::INVALID_ID)
     }

@@ -24,7 +24,7 @@ use crate::{
     schema, workflow,
 };
 
-/// Why a leader looks at a replica set now.
+/// The reason why the leader checks a replica set now.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Occasion {
     /// A tick has selected this replica set for its periodic check.
@@ -96,7 +96,7 @@ impl Core {
         }
     }
 
-    /// Registers the sender of a report, and audits what is new in it. Returns false if its reports are refused.
+    /// Registers the reporting tablet and logs its news as audit events. Returns false if its reports are refused.
     pub(crate) fn admit(&mut self, now: Now, report: &Report, effects: &mut Vec<Effect>) -> bool {
         let alias = &report.tablet.alias;
         if let Some(why) = backup::of_older_lineage(&self.state, report) {
@@ -189,7 +189,7 @@ impl Core {
             .workflows
             .values()
             .filter(|it| !it.value.is_finished())
-            // A switch can have thousands of changes. Building them again with each tick would delay their commit.
+            // Skips workflows with a pending proposal: rebuilding a switch's thousands of changes each tick is slow.
             .filter(|it| {
                 !self
                     .proposals

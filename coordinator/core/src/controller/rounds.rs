@@ -19,7 +19,7 @@ pub const SLICE_MIN: usize = 32;
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Rounds {
     watched: BTreeSet<ReplicaSetName>,
-    /// The last watched replica set that the previous tick checked.
+    /// Where the previous tick stopped in `watched`, the replica sets that need frequent checks.
     watched_up_to: Option<ReplicaSetName>,
     all_up_to: Option<ReplicaSetName>,
 }

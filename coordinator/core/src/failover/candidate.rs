@@ -20,7 +20,7 @@ pub const OR_GIVE_UP: &str = "; if a tablet is permanently lost and its host is 
 /// A tablet that has not reported for longer than this may be gone for good.
 const GONE_MS: u64 = 3_000;
 
-/// [`OR_GIVE_UP`] if an awaited tablet may be gone for good. Accepting a loss is not advised for a slow or new tablet.
+/// Returns [`OR_GIVE_UP`], the advice to accept a loss, if an awaited tablet may be gone, not just slow or new.
 pub fn or_give_up(situation: &Situation<'_>, awaited: &[&TabletAlias]) -> &'static str {
     let has_lost_data = |report: &Report| {
         let is_held = matches!(report.mysqld, MysqldState::Held { .. });
@@ -37,9 +37,9 @@ pub fn or_give_up(situation: &Situation<'_>, awaited: &[&TabletAlias]) -> &'stat
     }
 }
 
-/// Whether the report says that the IO thread was stopped under a promise for the record's epoch or a later one.
+/// Whether the tablet has stopped its replication IO thread for the replica set's current epoch or a later one.
 ///
-/// This holds even for an old report: the promise is on disk, and the thread is never restarted for a lower epoch.
+/// An old report is enough: the agent records the epoch on disk, and never restarts the thread for a lower one.
 pub fn is_revoked(situation: &Situation<'_>, report: &Report) -> bool {
     let epoch = situation.record().epoch;
     report.promised >= epoch && report.revoked.is_some_and(|revoked| revoked >= epoch)
@@ -70,7 +70,7 @@ pub struct Candidate {
     lonely: bool,
 }
 
-/// The tablets that could become primary with exactly `maximum`, best first.
+/// The tablets that have exactly the transactions in `maximum` and could become primary, best first.
 pub fn candidates(
     situation: &Situation<'_>,
     previous: &TabletAlias,
@@ -154,7 +154,7 @@ fn is_deposed(situation: &Situation<'_>, previous: &TabletAlias, alias: &TabletA
     alias == previous && situation.phase_age_ms() < OTHERS_FIRST_MS
 }
 
-/// A tablet to wait for, which has not reported in this epoch yet, if `best` was just deposed or has wrong rows.
+/// If `best` was just deposed or has wrong rows: another tablet, yet to report in this epoch, to wait for instead.
 pub fn awaited<'a>(
     situation: &Situation<'a>,
     previous: &TabletAlias,
@@ -233,14 +233,14 @@ fn writer<'a>(situation: &Situation<'a>) -> Option<&'a str> {
     record.writer.as_deref().or_else(said)
 }
 
-/// The server UUID of a new primary, to store in the record: after its death no other server may know it.
+/// The server UUID of a new primary. It is stored in the record, because after a crash no other server may know it.
 pub fn writer_to_be(situation: &Situation<'_>, primary: &TabletAlias) -> Option<String> {
     let is_known = situation.state.format >= format::WRITERS;
     let report = situation.last_report(primary).filter(|_| is_known)?;
     report.server_uuid.clone()
 }
 
-/// An acker's errant transactions: its own GTIDs, except those in the epoch's start set, which it wrote as a primary.
+/// An acker's errant transactions: those with its own UUID, except any from before this epoch, when it was primary.
 pub fn errant(situation: &Situation<'_>, report: &Report) -> GtidSet {
     match (&report.gtid, &report.server_uuid) {
         (Some(gtid), Some(own)) => {
@@ -264,7 +264,7 @@ pub fn unkept(situation: &Situation<'_>, primary: &TabletAlias, report: &Report)
     }
 }
 
-/// The received GTIDs that are neither in the last open epoch's start set nor from its primary, the server `reached`.
+/// The received GTIDs that neither existed when the last writable primary began nor come from it (UUID `reached`).
 fn beyond(situation: &Situation<'_>, gtid: &GtidPosition, reached: Option<&str>) -> GtidSet {
     let record = situation.record();
     // Data from before the replica set's first epoch is in no epoch's start set, so nothing counts as discarded.
@@ -286,8 +286,8 @@ pub fn is_fenced_alive(situation: &Situation<'_>, report: &Report) -> bool {
         && report.mysqld == MysqldState::Running
 }
 
-/// The ackers of the epoch that `candidate` begins with `maximum`: the old ackers that have stopped, then as many
-/// others as the policy needs, those most likely to be available first. None if there are too few tablets.
+/// Chooses the ackers for `candidate` after a failover: the old ackers that have stopped replicating, then as many
+/// others as the durability policy needs, the likeliest to be available first. None if there are too few tablets.
 pub fn ackers_after_failover(
     situation: &Situation<'_>,
     candidate: &TabletAlias,
@@ -384,8 +384,8 @@ fn lingering(situation: &Situation<'_>, candidate: &TabletAlias) -> BTreeSet<Tab
         .collect()
 }
 
-/// Whether a tablet knows an epoch after `latest`, the candidate's last one, and no longer replicates from it. The
-/// promise alone is not enough: a hung mysqld continues with its old source when it resumes.
+/// Whether a tablet knows an epoch after `latest`, the candidate's last as primary, and no longer replicates from it.
+/// Knowing the epoch is not enough: a hung mysqld continues with its old source when it resumes.
 fn has_left(
     situation: &Situation<'_>,
     report: &Report,
@@ -479,7 +479,7 @@ pub fn prospect(situation: &Situation<'_>) -> Result<GtidSet, String> {
         let position = report.and_then(position);
         position.is_some_and(|position| position.received == *wanted)
     };
-    // No acker has a transaction of this epoch then, so any tablet with the epoch's start set may be promoted.
+    // A tablet with exactly the GTIDs that this epoch began with may be promoted if no acker has newer ones.
     let start = &record.start_gtid;
     let is_spare = |tablet: &Tablet| {
         Some(&tablet.alias) != record.primary.as_ref() && has_exactly(&tablet.alias, start)

@@ -34,7 +34,7 @@ pub enum Answer {
 /// One class of failure, with its evidence, response and time limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Class {
-    /// The class's id, such as `F1`, in the research behind this list. Empty if known only from other tools.
+    /// The failure class's id, such as `F1`. Empty for a class that is known only from other tools.
     pub number: &'static str,
     pub name: &'static str,
     pub evidence: &'static str,

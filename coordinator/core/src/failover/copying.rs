@@ -58,12 +58,12 @@ pub fn free_donor(situation: &Situation<'_>, primary: &TabletAlias) -> Verdict {
     Verdict::commit(situation, Trigger::CopyAwaited, record, event)
 }
 
-/// For how long commits of a running primary have waited for acknowledgements.
+/// How long the commits of a running primary have been waiting for semi-sync acknowledgements.
 fn waiting_ms(situation: &Situation<'_>, primary: &TabletAlias) -> Option<u64> {
     let health = situation.health.get(primary)?;
     let record = situation.record();
     match record.phase {
-        // The waiting commit is the new primary's first write, made at once unless mysqld was restarted in place.
+        // A new primary makes its first write at once, unless mysqld was restarted, so it has waited all this phase.
         Phase::Establishing => {
             let waits = record.restart_after.is_none() && is_open_for_its_agent(&health.report);
             waits.then(|| situation.phase_age_ms())

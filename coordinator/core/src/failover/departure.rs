@@ -9,7 +9,7 @@ use super::Situation;
 /// Why a tablet should not be the primary.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Departure {
-    /// Its host is to be maintained.
+    /// The tablet's host has been drained for maintenance.
     Drained,
     /// The tablet's guard was told to stop mysqld, and waits a few seconds first.
     Stopping,

@@ -40,7 +40,7 @@ fn changes_schema(situation: &Situation<'_>, primary: &TabletAlias) -> bool {
     report.is_some_and(|report| is_under_way(situation.state, &situation.record().name, report))
 }
 
-/// The delay before a switchover attempt. Zero if the record is older than the drain, as no attempt was made yet.
+/// The delay before a switchover attempt. Zero if the replica set is unchanged since the drain: none was tried yet.
 fn pause_ms(situation: &Situation<'_>, primary: &TabletAlias, why: Departure) -> u64 {
     let drain = situation.state.drains.get(primary);
     match drain.is_some_and(|drain| drain.revision > situation.set.revision) {

@@ -1,5 +1,5 @@
-//! Quorum arithmetic for semi-sync: which replies complete the revocation of an epoch, and which
-//! are sure to include every acknowledged write.
+//! Quorum arithmetic for semi-sync: how many ackers must answer in a failover so that the old primary can no longer
+//! commit, and every acknowledged write is found.
 
 use vt_proto::gtid::GtidSet;
 
@@ -21,7 +21,7 @@ pub fn answers_needed(ackers: usize, given_up: u32, acks: u32) -> usize {
     of_all.min(ackers).max(1)
 }
 
-/// The target number of ackers. Each one above `acks` tolerates one more loss, but a failover needs one more answer.
+/// The target number of ackers, twice `acks`. Each spare tolerates one more loss, but a failover must also reach it.
 pub fn ackers_wanted(acks: u32) -> usize {
     2 * acks as usize
 }

@@ -21,15 +21,15 @@ use super::{
 };
 use crate::health::SILENCE_MS;
 
-/// How long the agent must report that mysqld has not answered within 1 s, which means that a second query failed too.
-/// mysqld then counts as hung, if its ackers have also lost contact.
+/// How long the agent must keep reporting that mysqld missed its 1 s query timeout: long enough for a second query to
+/// fail. mysqld then counts as hung, if its ackers have also lost contact.
 pub const UNRESPONSIVE_MS: u64 = 500;
 /// Operators are alerted about a primary that has not reported for this long but is not considered dead.
 const DOUBT_MS: u64 = 3_000;
-/// How long an acker's loss of contact still counts while the primary's agent is silent. TCP doubles its retransmission
-/// delays, so on a flapping link the two signs seldom appear at the same moment.
+/// How long an acker's report of lost contact counts as evidence while the primary's agent is silent. TCP doubles its
+/// retransmission delays, so on a flapping link both symptoms seldom appear at the same moment.
 const MISSED_MS: u64 = 3_000;
-/// How long a restart in place may take before the exit counts again: a short crash recovery plus a margin.
+/// How long a crashed primary may take to restart before it counts as dead: a short crash recovery plus a margin.
 pub const RESTART_PATIENCE_MS: u64 = 5_000;
 
 /// The time limit for a restart in place if no other tablet could accept writes as primary.
@@ -50,7 +50,7 @@ const DEATHS: &str = EvidenceName::Deaths.word();
 pub struct Death {
     /// The death is certain, as when the guard saw mysqld exit, and not inferred from silence.
     pub conclusive: bool,
-    /// The incarnation of mysqld that has exited, if its agent responds and could restart it.
+    /// Identifies the run of mysqld that has exited, if its agent responds and could restart it.
     pub restartable: Option<Incarnation>,
     pub why: String,
     /// Pairs of a tablet and what it reported.
@@ -68,7 +68,7 @@ pub fn death(situation: &Situation<'_>, primary: &TabletAlias) -> Option<Death> 
     if situation.is_opening_first() && situation.phase_age_ms() <= EXCUSED_MS {
         return None;
     }
-    // The agent itself reports this, so it cannot be an artifact of the coordinator's own connection.
+    // The primary's own agent reports failing writes, so the coordinator's network cannot be the cause.
     if let Some(death) = writes::death(situation, primary) {
         return Some(death);
     }
@@ -113,7 +113,7 @@ pub fn is_starved(report: Option<&Report>, late_ms: u64) -> bool {
     late_ms <= EXCUSED_MS && report.is_some_and(|report| report.starved)
 }
 
-/// Whether the primary's mysqld is restarting as ordered. A long recovery is allowed only if no other could open.
+/// Whether the primary's mysqld is restarting as ordered. It may take long only if no other tablet could take over.
 fn starts_anew(situation: &Situation<'_>, primary: &TabletAlias) -> bool {
     let record = situation.record();
     let report = situation.last_report(primary);
@@ -184,8 +184,8 @@ fn exit(situation: &Situation<'_>, primary: &TabletAlias, report: &Report) -> Op
     })
 }
 
-/// Treats a chosen primary as dead if it can never reach its epoch's start set. Either a host crash has destroyed the
-/// relay log that it had when it was chosen, or its applier has stopped on an error, which a switchover cannot foresee.
+/// Treats a newly chosen primary as dead if it can never apply the transactions that it must start with: a host crash
+/// has destroyed its relay log, or its applier has stopped on an error, which a switchover cannot foresee.
 pub fn lost_start(situation: &Situation<'_>, primary: &TabletAlias) -> Option<Death> {
     let record = situation.record();
     let report = situation.answer(primary)?;
@@ -223,8 +223,8 @@ fn not_answering_ms(situation: &Situation<'_>, primary: &TabletAlias) -> u64 {
     since.map_or(0, |since| situation.now.monotonic_ms.saturating_sub(since))
 }
 
-/// Whether more than half of the responding ackers, and at least one, have lost contact with the primary (class C), or
-/// recently did while its agent is silent. Also returns each acker's report as evidence.
+/// Whether more than half of the responding ackers, and at least one, have lost contact with the primary, or recently
+/// did while its agent is silent. Also returns each acker's report as evidence.
 pub fn ackers_hear_nothing(
     situation: &Situation<'_>,
     primary: &TabletAlias,
@@ -274,8 +274,8 @@ pub fn ackers_hear_nothing(
     (answering >= 1 && unheard * 2 > answering, evidence)
 }
 
-/// Whether an acker has yet to switch to a new primary, and so has not lost contact with it. When many replica sets
-/// start at once, its newest report may predate the order for a while.
+/// Whether an acker still replicates from another source than the new primary, which does not count as lost contact.
+/// When many replica sets start at once, its report may lag behind the change of source for a while.
 fn is_turning(
     situation: &Situation<'_>,
     primary: &TabletAlias,

@@ -9,7 +9,7 @@ use vt_proto::{
 use super::table::{PhaseName, leads};
 use crate::log::state::State;
 
-/// The parts of a replica set that may only grow, or change as the transition table allows.
+/// A replica set's epoch and generation, which may only grow, and its phase, which must follow the transition table.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Growth {
     pub epoch: Epoch,

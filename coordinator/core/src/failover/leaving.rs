@@ -41,7 +41,7 @@ use crate::{
 
 /// An acker that receives nothing for this long is considered lost. A shorter gap may be a restart of mysqld.
 pub const LOST_MS: u64 = 10_000;
-/// The timeout for one step, after which the removal is cancelled: an acker told to stop acknowledges nothing.
+/// The timeout for one step of an acker's removal. It is then cancelled, as a stopped acker acknowledges nothing.
 pub const STEP_MS: u64 = 30_000;
 
 /// Decides the next step in removing an acker, or starts the removal of a lost one.
@@ -119,7 +119,7 @@ fn lost_commit(
     Verdict::commit(situation, Trigger::AckerLost, record, event)
 }
 
-/// Lets a locked-out tablet connect again, as a replica that is no acker, once it has stopped under a stored order.
+/// Unlocks a locked-out tablet's replication account once it has durably stopped acknowledging. It is no acker then.
 pub fn readmit(situation: &Situation<'_>) -> Verdict {
     let record = situation.record();
     let asked = Generation(situation.set.revision.0);
@@ -164,7 +164,7 @@ fn go_on(situation: &Situation<'_>, primary: &TabletAlias, leaving: &Leaving) ->
     if let Err(why) = enough_others(situation, acker) {
         return keep(situation, primary, acker, &why);
     }
-    // A confirmation counts only if it was made under a desired state computed from the current record.
+    // A confirmation counts only if it answers an order based on the replica set's current record, not an older one.
     let asked = Generation(situation.set.revision.0);
     let is_locked = situation.record().locked_out.contains(acker);
     let own = situation.last_report(acker).and_then(|it| it.silent);
@@ -297,8 +297,8 @@ fn why(situation: &Situation<'_>, primary: &TabletAlias, acker: &TabletAlias) ->
         .then(|| "its agent reports that it needs a copy".to_owned())
 }
 
-/// The ackers that the policy allows and that are not lost. A lost one stays an acker until it is removed, but does not
-/// keep a working tablet from being added.
+/// The ackers that the durability policy allows and that are not lost. A lost acker stays listed until it is removed,
+/// but must not prevent a working tablet from being added.
 pub fn useful<'a>(
     situation: &Situation<'a>,
     primary: &TabletAlias,

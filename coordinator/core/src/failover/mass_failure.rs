@@ -3,11 +3,11 @@
 
 use crate::event::Now;
 
-/// The minimum number of replica sets for this check. With fewer, a single silent primary exceeds the percentage.
+/// The fewest replica sets for detecting a mass failure. With fewer, one silent primary exceeds the percentage.
 pub const MASS_FAILURE_SETS_MIN: usize = 4;
 /// If more than this percentage of primaries is silent, the coordinator suspects its own connection.
 pub const MASS_FAILURE_PERCENT: usize = 30;
-/// How long that suspicion delays failovers. After it, silence counts again if the ackers have lost contact too.
+/// How long a suspected mass failure delays failovers. Then silence counts again, if the ackers lost contact too.
 pub const MASS_FAILURE_HOLD_MS: u64 = 10_000;
 
 /// Tracks since when too many primaries have been silent.

@@ -179,8 +179,8 @@ pub fn forming_set(name: ReplicaSetName) -> ReplicaSet {
     ReplicaSet::forming(name, durability)
 }
 
-/// Whether the alias is still in use: its registered host reported recently, or may not have reached a new leader yet
-/// while the claiming host has never belonged to a replica set.
+/// Whether a tablet alias is still in use: its registered host reported recently, or may not have reached the new
+/// leader yet while the host that claims the alias has never been in a replica set.
 fn is_held(health: &Health, now: Now, known: &Tablet, report: &Report) -> bool {
     if report.promised == Epoch::ZERO && health.is_yet_to_come(&known.alias, now) {
         return true;

@@ -63,7 +63,7 @@ fn order(situation: &Situation<'_>, primary: &TabletAlias, raising: Raising) -> 
 
 fn confirm(situation: &Situation<'_>, primary: &TabletAlias, raising: Raising) -> Verdict {
     let Durability::SemiSync { cross_cell, .. } = situation.record().durability;
-    // A confirmation counts only if it was made under a desired state computed from the current record.
+    // A confirmation counts only if it answers an order based on the replica set's current record, not an older one.
     let asked = Generation(situation.set.revision.0);
     let confirmed = situation.answer(primary).and_then(|it| it.confirmed);
     let acks = raising.acks;

@@ -17,9 +17,9 @@ use vt_proto::{
 use super::{Situation, Verdict, candidate::OR_GIVE_UP, table::Trigger};
 use crate::health::Health;
 
-/// The reason in the record until the epoch is raised.
+/// The failover reason that marks a replica set after a topology restore, until its epoch is raised.
 const REASON: Reason = Reason::Restored;
-/// How long to wait for agents to reconnect before the epoch is raised above their reported promises.
+/// How long to wait for agents to reconnect after a topology restore, before choosing an epoch above all of theirs.
 pub const SETTLE_MS: u64 = 3_000;
 
 /// Whether a restored set's real state is still unknown. Its agents then get no orders and continue unchanged.
@@ -80,7 +80,7 @@ fn promised<'a>(situation: &Situation<'a>) -> Option<(Epoch, &'a TabletAlias)> {
     promises.max()
 }
 
-/// Raises a restored set's epoch above every promise once enough tablets answer. All are then ordered to stop.
+/// After a topology restore, raises the epoch above all that tablets know, once enough answer. All must then stop.
 pub fn raise(situation: &Situation<'_>, previous: &TabletAlias) -> Verdict {
     let old = situation.record();
     let everybody: BTreeSet<TabletAlias> = situation
@@ -106,7 +106,7 @@ pub fn raise(situation: &Situation<'_>, previous: &TabletAlias) -> Verdict {
     // The tablet that serves as primary now must be fenced, whichever one the restored record names.
     let serving = serving(situation.health, &everybody);
     let previous = serving.unwrap_or(previous).clone();
-    // Promises of all tablets count: one that has changed its kind since may still have acknowledged writes.
+    // Every tablet's epoch counts: one that is `rdonly` now may have been a replica that acknowledged writes.
     let promised = promised(situation).map_or(Epoch::ZERO, |(promised, _)| promised);
     let record = ReplicaSet {
         epoch: promised.max(old.epoch).next(),

@@ -15,8 +15,8 @@ use super::{
     writes,
 };
 
-/// Starts a failover if the responding ackers can finish it, or else a restart in place, or else is blocked. While the
-/// primary is alive, it is not replaced by a tablet that lacks writes which it has confirmed.
+/// Handles a dead primary: fails over if enough ackers respond, or else restarts its mysqld, or else reports why not. A
+/// primary that may be alive is never replaced by a tablet that lacks writes which it has confirmed.
 pub fn answer_death(situation: &Situation<'_>, primary: &TabletAlias, death: &Death) -> Verdict {
     if !death.conclusive
         && let Some(gtids) = writes::confirmed_alone(situation, primary)

@@ -91,7 +91,7 @@ pub fn fit(
     }
 }
 
-/// Like [`fit`], but ignores the candidate's lag.
+/// Checks that a tablet could take over from the primary, ignoring its lag. The error says why not.
 pub fn able(
     situation: &Situation<'_>,
     primary: &TabletAlias,
@@ -107,7 +107,7 @@ pub fn able(
     }
 }
 
-/// Like [`able`], but ignores which MySQL versions the other tablets run.
+/// Checks that a tablet could take over from the primary, ignoring its lag and the others' MySQL versions.
 fn well(
     situation: &Situation<'_>,
     primary: &TabletAlias,

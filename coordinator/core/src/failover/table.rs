@@ -24,7 +24,6 @@ impl PhaseName {
         PhaseName::Establishing,
     ];
 
-    /// The name of this phase.
     pub fn of(phase: &Phase) -> Self {
         match phase {
             Phase::Forming => PhaseName::Forming,
@@ -67,7 +66,7 @@ pub enum Trigger {
     AcksConfirmed,
     /// The test write for the higher number of acknowledgements has timed out.
     AcksGivenUp,
-    /// A locked-out tablet has stopped acknowledging, under an order stored on its disk.
+    /// A tablet whose replication account was locked has durably stopped acknowledging, so it may connect again.
     ReplicaReadmitted,
     /// A tablet needs a clone before it can acknowledge, and commits waiting for acknowledgements block that clone.
     CopyAwaited,
@@ -91,7 +90,7 @@ pub enum Trigger {
     CandidateDrained,
     /// The new primary accepts writes: its first own write has been acknowledged.
     PrimaryOpen,
-    /// The coordinators were restored from a copy, and a tablet has promised an epoch that may be above the record's.
+    /// After a topology restore, a tablet knows an epoch that may be higher than the one in the replica set's record.
     PromiseAhead,
     /// An operator restores the whole set from a backup, and its tablets have the restored data ready.
     BackupRestored,

@@ -27,7 +27,7 @@ pub const PHASES_MS: [EvidenceName; 5] = [
 pub struct RecordAge {
     pub revision: Revision,
     pub since_ms: u64,
-    /// When the reports first showed every acknowledged write of the revoked epoch.
+    /// When the tablets' reports first showed where all of the deposed primary's acknowledged writes are.
     pub found_ms: Option<u64>,
 }
 

@@ -24,10 +24,10 @@ use super::{
 };
 use crate::health::TabletHealth;
 
-/// How long reports must say without a break that writes hang (past the agent's 1 s timeout) before the primary is
-/// dead: three reports. An agent that was paused sees its writes as late when it resumes, and done a moment later.
+/// How long the agent must keep reporting that writes hang beyond its 1 s timeout before the primary counts as dead:
+/// three reports. One is too few, because an agent that was paused briefly sees its writes as late.
 pub const HANGING_MS: u64 = 500;
-/// How long commits must wait, and running ackers be without contact, before that is more than a reconnect.
+/// How long commits must wait, and running ackers lack contact, before the primary counts as cut off from them.
 pub const CUT_OFF_MS: u64 = 1_000;
 /// How long a commit that its ackers have received must wait before their acknowledgements count as lost. Their
 /// connections must be as old, because a newly connected acker acknowledges only later transactions.
@@ -36,7 +36,7 @@ pub const UNACKNOWLEDGED_MS: u64 = 2_000;
 pub const SETTLED_MS: u64 = 500;
 /// How long a failing disk is tolerated before a switchover, as long as writes to mysqld still complete.
 pub const BAD_DISK_MS: u64 = 2_000;
-/// The minimum age of the record before an automatic switchover, so that a failed one is not retried at once.
+/// How long a replica set must be unchanged before an automatic switchover, so a failed one is not retried at once.
 pub const HANDOVER_PAUSE_MS: u64 = 10_000;
 
 /// How long writes must hang on a healthy disk (by the agent's clock) before a switchover: longer than most locks.
@@ -138,7 +138,7 @@ fn is_received(
         let committing = primary.report.committing.as_ref();
         committing.is_none_or(|committing| received.contains(&committing.of_server(uuid)))
     };
-    // On a slow link, large transactions arrive after their commits have waited long, and are acknowledged just after.
+    // On a slow link, a commit may wait long just because its transaction is still being sent, so ackers get time.
     let waiting_ms = failure(&primary.report).map_or(0, |failure| failure.since_ms);
     let has_settled = |acker: &TabletHealth| {
         let settled_ms = heard_ms(acker, acker.settled_since_ms);

@@ -12,7 +12,7 @@ use vt_proto::{
 
 use super::{About, CERTIFICATE_SOON_MS, RENEW};
 
-/// The clock offset that is reported. Safety needs no clock, but events, lag and point-in-time restores rely on it.
+/// A larger clock offset is reported. Safety needs no clock, but events, lag and point-in-time restores do.
 const CLOCK_OFF_MS: u64 = 2_000;
 const FILES_PERCENT_MAX: u64 = 80;
 const MEMORY_AVAILABLE_PERCENT_MIN: u64 = 3;
@@ -116,7 +116,7 @@ fn process(tablet: &Tablet, facts: &ProcessFacts, about: &mut About<'_>) {
         );
     }
     if facts.is_replaced {
-        // A replaced mysqld is a warning: a crash would start the new version, which upgrades the data for good.
+        // A replaced mysqld binary is a warning: a crash would start the new version, which upgrades the data for good.
         let (severity, next) = if name == "mysqld" {
             (
                 Severity::Warning,

@@ -30,7 +30,7 @@ impl<'a> ClusterView<'a> {
         })
     }
 
-    /// Whether the set has a serving primary. mysqld may serve while its agent is silent; then its ackers decide.
+    /// Whether the replica set has a serving primary. If its agent is silent, an acker's contact with it is enough.
     pub fn has_primary(self, set: &'a ReplicaSet) -> bool {
         let (Phase::Stable, Some(primary)) = (&set.phase, &set.primary) else {
             return matches!(set.phase, Phase::Switching { .. });

@@ -86,7 +86,7 @@ fn objection_for_mysqld(
     })
 }
 
-/// Objects if too few ackers would remain. Drained tablets may stop any time; a drained primary needs a successor.
+/// Refuses to stop a host if too few ackers would remain, allowing for drained tablets that may stop at any time.
 fn objection_for_drains(
     sight: ClusterView<'_>,
     set: &ReplicaSet,

@@ -75,7 +75,7 @@ pub(super) fn look(
     }
 }
 
-/// Findings are public, so the keys of the rows are left to a command for operators.
+/// Reports a tablet whose rows differ. Findings are public, so row keys are shown only by an operator's command.
 fn differing_rows(set: &ReplicaSet, report: &Report, about: &mut About<'_>) {
     if report.differing_tables.is_empty() {
         return;

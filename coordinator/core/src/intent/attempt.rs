@@ -22,7 +22,7 @@ pub enum Plan {
     Done(Result<Revision, Refusal>),
     /// Propose this command. It may be a refusal that is to be stored.
     Propose(Command),
-    /// Return this refusal, after the group has confirmed that the state is current, unless it already has.
+    /// Return this refusal to the caller, once the Raft group has confirmed that the leader's state is current.
     Refuse(Refusal),
 }
 

@@ -176,7 +176,7 @@ impl<'a> LeaderView<'a> {
         Ok(sets)
     }
 
-    /// A set's current backup policy, or its initial policy in a new store. The lineage stays the same in every store.
+    /// A replica set's backup policy, or an initial one for a new store. The lineage is the same in every store.
     fn policy(
         &self,
         set: &ReplicaSetName,

@@ -132,7 +132,7 @@ fn leave(state: &State, id: u64) -> Result<Change, Refusal> {
     Ok(Change::put(old.revision, RecordValue::Coordinator(new)))
 }
 
-/// Refuses now what `apply` would refuse, so that a request without a caller's id costs no log entry.
+/// Validates a command before it is proposed, so that a refusal costs no log entry unless the caller chose its id.
 fn checked(state: &State, command: Command) -> Result<Command, Refusal> {
     apply::check(state, &command).map(|()| command)
 }

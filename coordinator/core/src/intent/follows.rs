@@ -1,7 +1,7 @@
-//! Requests that make a replica set follow an old server, and open it once that server has stopped writing.
+//! Requests that make a replica set replicate from (follow) an external MySQL server, and take over once it stops.
 //!
-//! While it follows, the set is forming: it has no primary, and every tablet is closed and replicates directly from the
-//! old server. So no client can write, nothing can fail over, and each epoch still has one writer.
+//! While it follows, the set has no primary, and every tablet is read-only and replicates directly from the external
+//! server. So no client can write, nothing can fail over, and each epoch still has one writer.
 
 use vt_proto::{
     audit::EventKind,
@@ -167,7 +167,7 @@ impl<'a> LeaderView<'a> {
                 return refuse(format!("{alias} lacks rows of the dump: try again"));
             }
             if let Position::Gtids(dumped) = dump {
-                // Replication would skip transactions already applied beyond the dump, which lacks them.
+                // Refuses if the set has GTIDs newer than the dump: the dump lacks them, and replication skips them.
                 let beyond = follow.base.subtract(dumped);
                 if dumped
                     .sources()
@@ -207,7 +207,7 @@ impl<'a> LeaderView<'a> {
         )
     }
 
-    /// The reasons why a following replica set cannot open yet. Tablets with the same reason are listed together.
+    /// Why a set that replicates from an external server cannot take writes yet, with tablets grouped by reason.
     pub fn in_the_way(&self, follow: &Follow) -> Vec<String> {
         if follow.is_loading() {
             return vec!["the dump is not imported yet: if `vtctl replica-set create` has ended, run it again".to_owned()];
@@ -256,7 +256,7 @@ impl<'a> LeaderView<'a> {
                     .to_owned(),
             );
         } else if ends.windows(2).any(|pair| pair[0].1 != pair[1].1) {
-            // Without GTIDs, this is the only sign that a tablet has skipped a transaction or applied it twice.
+            // Without GTIDs, differing counts are the only sign that a transaction was skipped or applied twice.
             all.push("the tablets count different numbers of transactions: delete those whose mysqld has crashed meanwhile".to_owned());
         }
         all

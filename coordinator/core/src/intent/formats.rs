@@ -1,5 +1,5 @@
-//! Raises the group's format with the first command that needs a newer one. Until then the coordinators can be rolled
-//! back to the previous version.
+//! Raises the coordinators' stored data format with the first command that needs a newer one. Until then they can be
+//! rolled back to the previous release.
 
 use vt_proto::{report::MysqldState, topology::Coordinator};
 
@@ -82,8 +82,8 @@ pub fn within_format(
     Ok(command)
 }
 
-/// Whether the command is large, or starts a sharding whose switch will be. The leader commits that switch on its own,
-/// and cannot raise the format then.
+/// Whether the command exceeds the old size limits, or starts a sharding workflow whose switch will. The leader commits
+/// that switch on its own, and cannot raise the data format then.
 fn needs_large_commands(state: &State, command: &Command) -> bool {
     let is_large = |command: &Command, more_bytes: usize| {
         command.changes.len() + state.coordinators.len() > CHANGES_MAX
@@ -93,7 +93,7 @@ fn needs_large_commands(state: &State, command: &Command) -> bool {
     let has_large_switch = |change: &Change| match &change.value {
         Some(RecordValue::Workflow(new)) if !state.workflows.contains_key(&new.id) => {
             new.layout(false).is_some_and(|(_, before)| {
-                // A switch back writes the old vschema's records.
+                // Counts the old vschema's size too, because switching the workflow back writes its records again.
                 let bytes = before.iter().map(|(table, spec)| table.len() + spec.len());
                 is_large(&switch_of(state, new), bytes.sum())
             })

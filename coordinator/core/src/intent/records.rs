@@ -82,7 +82,7 @@ fn check_table(table: &VschemaTable) -> Result<(), Refusal> {
     Ok(())
 }
 
-/// Routers get a vschema only if it has the part [`BESIDES`]. Without it, its records are only stored.
+/// Validates the changed vschemas that routers get: those with a keyspace-wide part ([`BESIDES`]).
 fn check_vschemas(state: &State, changes: &[Change]) -> Result<(), Refusal> {
     let mut by_keyspace = BTreeMap::<_, Vec<_>>::new();
     for change in changes {

@@ -62,7 +62,7 @@ impl Planned {
         let point = |set: &ReplicaSetName| self.points.get(set).map(|it| &it.gtid);
         let all = history::switches(state, keyspace);
         let later = history::later(all, |it| point(it.set).is_some_and(|gtids| it.is_in(gtids)));
-        // The copy that a move leaves behind is dropped some time later, and only the new replica set knows when.
+        // After a move, the old replica set drops its copy at a time that only the new replica set's log shows.
         let is_unclear = |it: &Switched<'_>| {
             let moved = it.workflow.as_move().filter(|it| it.is_of_shards());
             let old = moved.and_then(|moved| point(moved.sides(it.switch.forward).1));
@@ -88,7 +88,7 @@ impl Planned {
         }
     }
 
-    /// Refuses a restore to a time when the shards were different or elsewhere, unless routing can still follow that.
+    /// Refuses to restore a set to a time when its shards were different or elsewhere, unless routing can adapt.
     fn check_layouts(
         state: &State,
         set: &ReplicaSetName,
@@ -370,8 +370,8 @@ impl<'a> LeaderView<'a> {
     }
 }
 
-/// Assigns the shards to a deleted replica set whose backup the operator has named. A deleted keyspace has lost its
-/// history and cannot be recreated on that `set`, so naming the backup is the only evidence that it was there.
+/// Assigns the shards to a deleted replica set whose backup the operator has named. A deleted keyspace has no history
+/// left, so the named backup is the only evidence that its shards were on that replica set.
 fn recall_deleted_home(state: &State, shards: &mut [Shard], set: &ReplicaSetName) {
     if retired::is_deleted(state, set) && shards.iter().all(|it| it.replica_set != *set) {
         for shard in shards {

@@ -123,7 +123,7 @@ fn check_workflow(state: &State, user: &SqlUser, what: &Workflow) -> Result<(), 
         Ok((workflow.keyspace.as_str(), workflow.table().is_some()))
     };
     let (keyspace, is_schema_change) = match what {
-        // The reply lists only the workflows that `may_alter_tables` allows.
+        // Listing needs no check here: the reply has only the workflows of keyspaces whose tables the user may alter.
         Workflow::List(request) if request.name.is_empty() => return Ok(()),
         Workflow::List(request) => by_name(&request.name)?,
         Workflow::Change(request) => by_name(&request.name)?,

@@ -104,7 +104,7 @@ fn without(
     }
 }
 
-/// Describes what deleting a tablet may lose, if anything. Refuses if it has a role that no override can remove.
+/// Describes the writes that deleting a tablet may lose. Refuses a tablet, such as the primary, that must stay.
 fn loss(
     state: &State,
     health: &Health,

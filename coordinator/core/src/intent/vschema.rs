@@ -60,8 +60,8 @@ pub fn replace_vschema(
     whole(command)
 }
 
-/// A keyspace's vschema before and after these tables are applied. None: it has one shard, so no row can be in the
-/// wrong one, or the change will be refused for its size.
+/// A keyspace's vschema before and after these tables are applied. None if the keyspace has only one shard, so that no
+/// row can be misplaced, or if the change will be refused for its size.
 pub fn vschema_change(
     state: &State,
     keyspace: &KeyspaceName,
@@ -119,7 +119,7 @@ pub fn alter_vschema(
         tables.push((BESIDES.to_owned(), besides));
     }
     let mut command = replace_vschema(state, keyspace, tables, request_id, now)?;
-    // The `BESIDES` record is always written, so that two concurrent changes conflict.
+    // The keyspace-wide record (`BESIDES`) is always written, so that two concurrent vschema changes conflict.
     command
         .changes
         .retain(|it| !matches!(&it.key, RecordKey::VschemaTable(_, name) if is_same(name)));

@@ -50,7 +50,7 @@ pub fn draft(
     let id = state.workflows.keys().next_back().map_or(1, |id| id + 1);
     let workflow = Workflow::new(id, keyspace.clone(), kind, now.unix_ms);
     if workflow.layout(true).is_some() {
-        // The switch has to fit into one commit.
+        // The workflow's switch to the new tables has to fit into one Raft log entry.
         whole(switch_of(state, &workflow))?;
     }
     Ok(workflow)
@@ -358,7 +358,7 @@ pub(super) fn check_ddl(
     Ok(())
 }
 
-/// Refuses a change of a keyspace that is being sharded or moved, or with `any` of one that has any workflow.
+/// Refuses to change a keyspace that is being sharded or moved. With `any`, an online schema change blocks it too.
 pub(super) fn check_idle(state: &State, keyspace: &KeyspaceName, any: bool) -> Result<(), Refusal> {
     match workflow::unfinished(state, keyspace).find(|it| any || it.table().is_none()) {
         Some(workflow) => Err(busy(&workflow.name())),

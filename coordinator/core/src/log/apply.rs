@@ -120,7 +120,7 @@ fn check_one(state: &State, change: &Change) -> Result<(), Refusal> {
 
 fn change(state: &mut State, revision: Revision, command: &Command) -> Revision {
     for change in &command.changes {
-        // The replica set gets the new revision, so that its generation does not fall when it loses a record.
+        // The replica set gets the new revision, so that its generation does not fall when it loses a shard or tablet.
         if let Some(set) = set_that_loses(state, change)
             && let Some(set) = state.replica_sets.get_mut(&set)
         {

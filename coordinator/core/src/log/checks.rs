@@ -99,8 +99,8 @@ pub(crate) fn a_home<'a>(
     }
 }
 
-/// `after` has all parts that the vschema would have, and `given` the new ones. A vschema that was built beyond the
-/// limits in small steps may still be changed, as long as it does not grow.
+/// Checks a vschema's size limits. `after` has all its parts after the change, and `given` the new ones. A vschema that
+/// already exceeds the limits may still be changed, as long as it does not grow.
 pub(crate) fn check_limits(
     state: &State,
     keyspace: &KeyspaceName,

@@ -133,7 +133,7 @@ pub fn decode_command(bytes: &[u8]) -> Result<Command, CodecError> {
     command_from(bytes, format::NEWEST)
 }
 
-/// Like [`decode_state`], for a member that supports formats up to `newest`.
+/// Like [`decode_command`], for a member that supports formats up to `newest`.
 pub(crate) fn command_from(bytes: &[u8], newest: u32) -> Result<Command, CodecError> {
     const WHAT: &str = "log entry";
     let message = wire::Command::decode(bytes)
@@ -248,7 +248,7 @@ fn state_from_wire(message: wire::StoredState) -> Result<State, ConvertError> {
         applied: message.applied_index,
         next_schema_change: message.next_schema_change,
         next_event: message.next_event,
-        // The first format stores neither of these two fields.
+        // The first storage format has neither `next_coordinator` nor `format`, so both get their minimum.
         next_coordinator: message.next_coordinator.max(1),
         format: message.format.max(format::FIRST),
         ..State::default()

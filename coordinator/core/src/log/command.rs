@@ -11,8 +11,8 @@ use crate::log::{format, refusal::Refusal};
 pub const CHANGES_MAX: usize = 1_024;
 /// The size limit of an encoded command: several fit in one Raft append message, and storage keeps each in one piece.
 pub const PROPOSAL_BYTES_MAX: usize = 128 << 10;
-/// The size limit since [`format::LARGE_COMMANDS`]. The switch of a sharding can contain the largest vschema three
-/// times: the old and the new one in the workflow's record, and the new one's own records.
+/// The size limit of a command since [`format::LARGE_COMMANDS`]. A sharding workflow's switch can hold the largest
+/// vschema three times: the old and the new one in the workflow's record, and the new one's own records.
 pub const LARGE_PROPOSAL_BYTES_MAX: usize = 24 << 20;
 
 /// One compare-and-set. `expected` is the record's revision, zero if it must not exist; no value deletes it.
@@ -24,7 +24,7 @@ pub struct Change {
 }
 
 impl Change {
-    /// Creates or replaces a record that is at `expected`.
+    /// Creates or replaces a record, provided that its revision is `expected`.
     pub fn put(expected: Revision, value: RecordValue) -> Self {
         Self {
             key: value.key(),
@@ -33,7 +33,7 @@ impl Change {
         }
     }
 
-    /// Deletes a record that is at `expected`.
+    /// Deletes a record, provided that its revision is `expected`.
     pub fn delete(expected: Revision, key: RecordKey) -> Self {
         Self {
             key,

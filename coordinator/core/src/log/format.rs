@@ -15,41 +15,41 @@
 //! start and names the version that it needs.
 
 pub const FIRST: u32 = 1;
-/// Adds coordinator records, more stored request ids, a byte limit for events, and a tablet's reference to its cell.
+/// Log format 2: coordinator records, more stored request ids, a byte limit for events, tablets' cell references.
 pub const COORDINATORS: u32 = 2;
-/// Adds the storing of refusals that the leader makes before it proposes anything.
+/// Log format 3: also stores the refusals that the leader makes before it proposes a request.
 pub const REFUSALS: u32 = 3;
-/// Adds the removal of lost ackers, also by locking them out. Part of the `REFUSALS` format.
+/// The log format that allows removing lost ackers, also by locking their accounts.
 pub const LEAVING: u32 = REFUSALS;
-/// Adds drained tablets. Part of the `REFUSALS` format.
+/// The log format that allows drained tablets.
 pub const DRAINS: u32 = REFUSALS;
-/// Adds changes of a replica set's durability policy. Part of the `REFUSALS` format.
+/// The log format that allows changing a replica set's durability policy.
 pub const RAISING: u32 = REFUSALS;
-/// Adds user records. Part of the `REFUSALS` format.
+/// The log format that introduced user records.
 pub const USERS: u32 = REFUSALS;
-/// Adds the count of deleted ackers. Part of the `REFUSALS` format.
+/// The log format that added the count of deleted ackers to a replica set's record.
 pub const GIVING_UP: u32 = REFUSALS;
-/// Adds the primary's server UUID to a replica set's record. Part of the `REFUSALS` format.
+/// The log format that added the primary's server UUID to a replica set's record.
 pub const WRITERS: u32 = REFUSALS;
 /// Adds records for stores, backups and restores. A group adopts this format with its first store, so that a cluster
 /// without one can be rolled back to the previous release.
 pub const BACKUPS: u32 = 4;
-/// Adds keyspaces named like any database, and failover holds. Part of the `BACKUPS` format, adopted on first use.
+/// The log format that allows any database name for a keyspace, and pauses of failovers. Adopted on first use.
 pub const WIDE_NAMES: u32 = BACKUPS;
 pub const HOLDS: u32 = BACKUPS;
-/// Adds the user right `stream`. Part of the `BACKUPS` format, adopted on first use.
+/// The log format that introduced the user right `stream`. Adopted on first use.
 pub const STREAMS: u32 = BACKUPS;
-/// Adds replica sets that follow an old server. Part of the `BACKUPS` format, adopted on first use.
+/// The log format that lets a replica set replicate from an external server. Adopted on first use.
 pub const FOLLOWS: u32 = BACKUPS;
 /// Adds workflow records. A group adopts this format with its first workflow.
 pub const WORKFLOWS: u32 = 5;
 /// Adds revocation records. A group adopts this format with its first revocation.
 pub const REVOCATIONS: u32 = 6;
-/// Adds commands as large as a whole vschema. Part of the `REVOCATIONS` format, adopted with the first such command.
+/// The log format that allows commands as large as a whole vschema. Adopted with the first such command.
 pub const LARGE_COMMANDS: u32 = REVOCATIONS;
-/// Adds rights on single tables. Part of the `REVOCATIONS` format, adopted with the first such grant.
+/// The log format that introduced rights on single tables. Adopted with the first such grant.
 pub const TABLE_RIGHTS: u32 = REVOCATIONS;
-/// The newest format that a group adopts automatically. Coordinator records name no higher one before the group has it.
+/// The newest log format that coordinators adopt automatically. Their records list no higher one until it is in use.
 pub const UNASKED: u32 = REFUSALS;
 /// The newest format that this member understands.
 pub const NEWEST: u32 = REVOCATIONS;

@@ -1,4 +1,4 @@
-//! What the records say about moves of shards: which are under way, and which have switched.
+//! Queries on the workflow records of shard moves: which are in progress, and which have switched.
 
 use vt_proto::{
     ids::{KeyspaceName, ReplicaSetName},
@@ -25,7 +25,7 @@ pub fn cloning_into<'a>(state: &'a State, set: &ReplicaSetName) -> Option<&'a Mo
     cloning(state).find(|it| it.to == *set)
 }
 
-/// Refuses other uses of a replica set whose data a clone replaces, or that may still drop every schema.
+/// Refuses other uses of a replica set while a shard move fills it by clone, which replaces or drops all its data.
 pub fn check_unreserved(state: &State, set: &ReplicaSetName) -> Result<(), String> {
     let reserves = |(workflow, it): &(&Workflow, &Move)| {
         it.to == *set && it.method == Method::Clone && workflow.switches.is_empty()

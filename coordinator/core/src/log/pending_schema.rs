@@ -8,7 +8,7 @@ use vt_proto::{
 
 use crate::log::state::State;
 
-/// The most DDL text sent to a primary at once, as the same message carries its epoch. The rest follows later.
+/// The most DDL text sent to a primary at once, as that message also carries failover orders. The rest comes later.
 const TOLD_BYTES_MAX: usize = 1 << 20;
 
 /// Whether the set's primary still has a schema change to carry out, according to its report.

@@ -86,7 +86,7 @@ pub trait Record: Clone + Into<Self::Wire> + TryFrom<Self::Wire, Error = Convert
     type WireKey;
     /// The name of this kind in messages, such as `replica set`.
     const NOUN: &'static str;
-    /// The first format that has this kind.
+    /// The first version of the log format that has this kind of record.
     const FORMAT: u32;
     /// Whether other records can block the deletion of this kind. Only then does a deletion search for them.
     const IS_HELD: bool = false;
@@ -200,7 +200,7 @@ macro_rules! define_records {
                 }
             }
 
-            /// Converts the value to its protobuf form.
+            /// Converts the key to its protobuf form.
             pub fn to_wire(&self) -> wire::RecordKey {
                 use wire::record_key::Key;
                 let key = match self {

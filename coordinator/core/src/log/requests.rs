@@ -14,7 +14,7 @@ pub type CommandResult = Result<Revision, Refusal>;
 #[derive(Clone, Debug, Default)]
 pub struct Requests {
     order: VecDeque<(String, CommandResult)>,
-    /// The fingerprint and sequence number of exactly the ids in `order`, so that a lookup compares few strings.
+    /// The hash and sequence number of each request id in `order`, so that a lookup compares few strings.
     index: BTreeSet<(u64, u64)>,
     /// The sequence number of the oldest entry in `order`.
     first: u64,

@@ -63,7 +63,6 @@ impl<K: Ord + Clone> Index<K> {
 }
 
 impl SetMembers {
-    /// Builds the index for this state.
     pub fn of(state: &State) -> Self {
         let mut members = Self::default();
         for (alias, tablet) in &state.tablets {

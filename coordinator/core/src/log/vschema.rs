@@ -6,10 +6,10 @@ use vt_vschema::{Keyspace, RoutingRule, Vschema};
 
 use crate::log::state::State;
 
-/// See [`VschemaTable::BESIDES`]. Members of the first release store it like any table's record.
+/// The pseudo-table name for a vschema's keyspace-wide settings. The first release stores it like any table.
 pub const BESIDES: &str = VschemaTable::BESIDES;
 
-/// See [`VschemaTable::RULES`].
+/// The pseudo-table name under which a keyspace's routing rules are stored.
 pub const RULES: &str = VschemaTable::RULES;
 
 /// The stored parts of a keyspace's vschema, each as a table name and its JSON.
@@ -57,7 +57,7 @@ pub fn document(state: &State, keyspace: &KeyspaceName) -> Option<String> {
     sharded_document(parts(state, keyspace).collect())
 }
 
-/// Like [`document`], for parts that are not a keyspace's present ones.
+/// Joins vschema parts into one JSON document. None if they describe an unsharded keyspace.
 pub fn sharded_document(parts: Vec<(&str, &str)>) -> Option<String> {
     let (_, besides) = parts.iter().find(|(name, _)| *name == BESIDES)?;
     let is_unsharded = Keyspace::parse(besides).is_ok_and(|it| !it.document.sharded);

@@ -17,7 +17,7 @@ const KIND: EventKind = EventKind::LostKept;
 const TABLET: &str = EvidenceName::Tablet.word();
 const DIRECTORY: &str = EvidenceName::Directory.word();
 
-/// The saved transactions that this member has already found mentioned in the audit log.
+/// The lost transactions, saved on tablets' hosts, that this member has already found in the audit log.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct LostTransactionNotices {
     told: BTreeSet<(TabletAlias, String)>,

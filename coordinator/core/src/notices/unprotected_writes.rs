@@ -49,7 +49,7 @@ impl UnprotectedWrites {
         Some(pending.clone())
     }
 
-    /// Detects that semi-sync was switched off. That takes a while, so reports in between may be missing or empty.
+    /// Detects that semi-sync was switched off. Switching takes a while, so reports meanwhile may be missing or empty.
     fn look(&mut self, state: &State, now: Now, report: &Report) {
         let alias = &report.tablet.alias;
         let Some(epoch) = epoch_as_primary(state, report) else {
@@ -78,7 +78,7 @@ impl UnprotectedWrites {
     }
 }
 
-/// The current epoch, if the reporting tablet is its primary and has promised it.
+/// The replica set's current epoch, if the reporting tablet is its primary and has recorded that epoch.
 fn epoch_as_primary(state: &State, report: &Report) -> Option<Epoch> {
     let set = &state.replica_sets.get(&report.tablet.replica_set)?.value;
     let holds = matches!(set.phase, Phase::Stable | Phase::Switching { .. });

@@ -136,7 +136,7 @@ fn is_to_stop(record: &ReplicaSet, alias: &TabletAlias) -> bool {
     leaving.is_some_and(|leaving| leaving.acker == *alias) || record.locked_out.contains(alias)
 }
 
-/// The goal of replicating from the primary, or of standing by if its record is missing, which invariants rule out.
+/// The order to replicate from the primary. Falls back to standby if the primary has no record, which cannot happen.
 fn replica(state: &State, record: &ReplicaSet, alias: &TabletAlias) -> Goal {
     let source = record
         .primary

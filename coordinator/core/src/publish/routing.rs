@@ -36,7 +36,6 @@ pub const LAG_INTERVAL_MS: u64 = 200;
 /// With more changed tables than this, rebuilding a keyspace's route is cheaper than searching it for each table.
 const SEARCHED_TABLES_MAX: usize = 64;
 
-/// The inputs from which a routing snapshot is computed.
 #[derive(Clone, Copy)]
 pub struct Sources<'a> {
     pub state: &'a State,
@@ -145,7 +144,7 @@ fn replica_set(
     }
 }
 
-/// The set's support for atomic commits. Only a too old agent resets `Ready`, so commits stay atomic during failures.
+/// The set's support for atomic commits. Once `Ready`, it stays so during failures, unless an outdated agent reports.
 fn atomic_commits(
     sources: Sources<'_>,
     before: Option<&ReplicaSetRoute>,
@@ -162,7 +161,7 @@ fn atomic_commits(
     }
 }
 
-/// The set's lineage. After an accepted loss it is the epoch: routers need it before the policy is updated on opening.
+/// The set's backup lineage. After an accepted data loss it is the epoch, even before the backup policy is updated.
 fn lineage(state: &State, record: &ReplicaSet) -> u64 {
     match state.backup_policies.get(&record.name) {
         Some(policy) if policy.value.is_left_by(record.epoch) => record.epoch.0,
@@ -171,8 +170,8 @@ fn lineage(state: &State, record: &ReplicaSet) -> u64 {
     }
 }
 
-/// Whether the set's servers have users' accounts. False makes routers use `vt_app` for all, so it needs evidence: an
-/// outdated agent, or the previous leader's route. Otherwise routers log in as the user, and wait for the account.
+/// Whether the set's servers have an account for each user. If not, routers log in as `vt_app` for all users, so false
+/// is returned only if an outdated agent or the previous leader's route says so.
 fn knows_users(
     sources: Sources<'_>,
     before: Option<&ReplicaSetRoute>,
@@ -193,8 +192,8 @@ fn all_report(
     heard.map(|it| says(&it.report)).reduce(|all, it| all && it)
 }
 
-/// A set serves in `Stable`, and slowed until a switchover holds writes, but not if its primary's mysqld is known to be
-/// down. A primary not yet heard by this leader counts as serving, so losing coordinators stops no query.
+/// A set serves when stable, and serves slowly in a switchover until writes are held, unless its primary's mysqld is
+/// known to be down. A primary that has not reported yet counts as serving, so losing coordinators stops no query.
 fn serving(health: &Health, record: &ReplicaSet) -> ServingState {
     let known_down = record
         .primary
@@ -239,9 +238,9 @@ fn replica(
 /// How soon a change in routing must be published.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Urgency {
-    /// Nothing has changed, or only a lag within the same step.
+    /// Nothing has changed, or a replica's lag has changed only within the same lag bucket.
     None,
-    /// A replica became usable, or its lag moved to another step.
+    /// A replica became usable, or its lag moved to another lag bucket.
     Soon,
     Now,
 }
@@ -287,7 +286,7 @@ pub struct Publisher {
     since_ms: Option<u64>,
     /// The next update recomputes everything, and is published even if nothing has changed.
     all: bool,
-    /// Tablets that have not reported yet keep the state that the previous leader published.
+    /// If true, tablets that have not reported yet keep the routing state that the previous leader published.
     trusting: bool,
     sets: BTreeSet<ReplicaSetName>,
     /// The replica sets with unpublished changes that are not urgent.
@@ -314,7 +313,7 @@ impl Publisher {
         }
     }
 
-    /// Starts publishing. The state has an entry of this leader's term, so its versions exceed all earlier ones.
+    /// Starts publishing. A log entry of this leader's term is applied, so new routing versions exceed all old ones.
     pub fn start(&mut self, now: Now) {
         *self = Self {
             last: self.last.take(),
@@ -402,7 +401,7 @@ impl Publisher {
         }
         for name in std::mem::take(&mut self.sets) {
             let urgency = self.find_set(sources, &last, &name, Urgency::Now, &mut delta);
-            // A replica's progress triggers no update, so a set with incomplete replicas is checked again next time.
+            // Catching up triggers no update, so a set whose replicas still lack moved rows is checked again next time.
             if !arrivals::incomplete(sources, &name).is_empty() {
                 self.sets.insert(name.clone());
             }

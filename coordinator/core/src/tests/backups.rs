@@ -228,7 +228,7 @@ fn a_large_running_backup_gets_more_time_before_it_is_overdue() {
 }
 
 #[test]
-fn only_a_fault_of_the_backup_marks_it_damaged() {
+fn a_backup_is_marked_damaged_for_corrupt_data_but_not_for_lack_of_disk_space() {
     for (code, state) in [
         ("store.damaged", BackupState::Damaged),
         ("restore.room", BackupState::Stored),
@@ -364,7 +364,7 @@ fn a_restore_that_fails_leaves_the_set_as_it_was() {
     assert_eq!((stage.set(0), stage.jobs(0)), (&before, Vec::new()));
 }
 
-/// Only the archive still has A:10-12. Cutting the old lineage at the GTID set kept by the failover would lose them.
+/// Only the archive has GTIDs A:10-12. Truncating it to the GTID set that the failover kept would lose them.
 #[test]
 fn a_failover_with_accepted_loss_keeps_the_lost_transactions_in_the_archive() {
     for kept in ["A:1-9", ""] {

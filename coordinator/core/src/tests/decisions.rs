@@ -94,7 +94,7 @@ fn a_failover_ignores_transactions_discarded_in_an_earlier_epoch() {
     stage.serve(1);
     stage.position(1, "A:1-10,B:1-4", "A:1-10,B:1-4");
     stage.reports(1);
-    // Tablet 2 missed the previous failover, and has transactions that it discarded.
+    // Tablet 2 missed the previous failover, and still has transactions which that failover discarded.
     for (index, sets) in [(0, "A:1-10,B:1-4"), (2, "A:1-12,B:1-3")] {
         stage.come_back(index, 1, sets);
         stage.reports(index);
@@ -189,7 +189,7 @@ fn the_old_primary_is_consulted_if_only_a_diverged_tablet_has_the_last_write() {
     }
 }
 
-/// The primary never opened, as its ackers lacked the epoch's start GTID set. It has that set plus its own first write.
+/// The new primary never opened, as its ackers lacked the GTIDs it was promoted with. It has those plus one own write.
 #[test]
 fn a_fenced_primary_with_the_start_gtids_and_one_more_write_is_promoted_again() {
     let mut stage = Stage::stable(1);
@@ -200,7 +200,7 @@ fn a_fenced_primary_with_the_start_gtids_and_one_more_write_is_promoted_again() 
     stage.revoke(1);
     stage.revoke(2);
     stage.everybody_reports();
-    // The acker has the start GTID set while the primary is silent, but has lost it when the failover asks.
+    // The acker has the epoch's start GTID set when the primary goes silent, but has lost it by the failover.
     stage.come_back(2, 1, "A:1-10");
     stage.replication(2).heartbeat_age_ms = Some(5_000);
     stage.pass(2_000, &[1]);
@@ -231,7 +231,7 @@ fn a_failover_waits_when_only_one_of_two_ackers_answers() {
             .unwrap()
             .contains("zone1-102")
     );
-    // An amnesiac acker counts as detached, but its GTID set proves nothing, so the old primary's data is read.
+    // An acker that may have lost data counts as detached, but its GTIDs prove nothing: the old primary's are read.
     stage.revoke(2);
     stage.report(2).amnesiac = true;
     stage.report(0).promised = Epoch(2);
@@ -303,7 +303,7 @@ fn a_new_primary_that_dies_is_replaced_only_by_a_tablet_with_the_start_gtids() {
     stage.revoke(2);
     stage.everybody_reports();
     assert_eq!(stage.set(0).primary, Some(alias(1)));
-    // The new primary dies before its only acker has the start GTID set. That acker must not be promoted.
+    // The new primary dies before its only acker has the epoch's starting GTID set. That acker must not be promoted.
     stage.exit(1);
     stage.reports(1);
     assert_eq!(stage.set(0).epoch, Epoch(2));
@@ -494,7 +494,7 @@ fn an_acker_that_missed_an_epoch_counts_when_its_primary_is_primary_again() {
             replication.source_uuid = fresh_report(1).server_uuid;
         }
     };
-    // The primary's address has changed since, and the old address still works.
+    // The primary's address has changed, but tablet 2 still replicates from the old address, which works.
     let follows_as_before = |report: &mut Report| {
         report.promised = Epoch(2);
         if let Some(replication) = &mut report.replication {

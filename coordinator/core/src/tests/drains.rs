@@ -14,7 +14,6 @@ fn blocked(stage: &Stage) -> String {
     stage.core.blocked(&set_name(0)).unwrap_or_default()
 }
 
-/// The expected outcome for a drained primary.
 enum Then {
     HandsOverTo(u32),
     Stays(&'static str),

@@ -1,4 +1,4 @@
-//! Tests that each fault produces exactly its findings, of the check before stopping a host, and of holds.
+//! Tests of the findings that each fault produces, of the check before a host is stopped, and of paused failovers.
 
 use vt_proto::{
     audit::FindingId,
@@ -218,7 +218,7 @@ fn each_fault_of_a_host_has_its_finding() {
     type Fault = fn(&mut HostFacts);
     let cases: [(Fault, &str); 16] = [
         (|_| {}, ""),
-        // The host's answer may have been in transit for as long as the leader waited, so this is no clock skew.
+        // The difference is within the time that the leader waited for the host's answer, so it is no clock skew.
         (|it| it.unix_ms = 22_000, ""),
         (|it| it.unix_ms = 24_000, "clock-off"),
         (|it| it.unix_ms = 7_000, "clock-off"),
@@ -330,7 +330,7 @@ fn an_agent_may_restart_unless_another_tablet_is_down() {
 }
 
 #[test]
-fn while_one_of_three_tablets_is_drained_no_other_may_stop_or_drain_exclusively() {
+fn while_a_tablet_is_drained_no_other_of_its_set_may_stop_or_pass_the_exclusive_drain_check() {
     let mut stage = Stage::stable_in(format::DRAINS);
     let drain = |stage: &Stage, index| {
         intent::check_exclusive_drain(stage.core.state(), &[alias(index)])?;

@@ -1,4 +1,4 @@
-//! Tests of following an old server: the replica set has no primary meanwhile, and opens only with all transactions.
+//! Tests of replicating from an outside MySQL: the set has no primary meanwhile, and opens only with all transactions.
 
 use vt_proto::follow::{Follow, Followed, Password, Position};
 
@@ -118,7 +118,7 @@ fn a_following_set_opens_only_when_all_tablets_reached_the_same_final_position()
 }
 
 #[test]
-fn the_primary_stays_until_every_tablet_has_the_dump() {
+fn a_set_keeps_its_primary_until_every_tablet_has_imported_the_old_servers_dump() {
     let mut stage = Stage::new_set();
     let mut follow = asked(Some(Position::Gtids(gtids("B:1-5"))));
     stage
@@ -155,7 +155,7 @@ fn the_primary_stays_until_every_tablet_has_the_dump() {
 }
 
 #[test]
-fn a_set_with_keyspaces_cannot_follow_and_forgetting_a_follow_leaves_no_keyspace() {
+fn following_an_outside_server_excludes_keyspaces_and_abandoning_it_leaves_no_keyspace() {
     let mut stage = Stage::level();
     let create = |leader: intent::backups::LeaderView<'_>, id: &str| {
         intent::create_keyspace(leader.state, &"live".parse().unwrap(), None, id, leader.now)

@@ -166,8 +166,8 @@ fn the_primary_restarts_when_its_waiting_commits_block_a_clone() {
         assert_eq!(stage.set(0).restart_after, expected, "{gone:?}");
         assert_eq!(stage.set(0).epoch, Epoch(1));
     }
-    // Here the ackers themselves need the clone: their data is new, and the primary seems cut off from them. A stricter
-    // durability policy also waits for them.
+    // Here the ackers themselves need a clone: their data directories are new, so the primary seems cut off from them.
+    // A pending change to a stricter durability policy also waits for them.
     let mut stage = Stage::stable_in(format::NEWEST);
     put_into(&mut stage, |set| {
         set.raising = Some(Raising {

@@ -1,4 +1,4 @@
-//! Vschemas of thousands of tables: their limits, the size of their commands, and the format that those need.
+//! Tests of vschemas with thousands of tables: their limits, the size of their log commands, and the log format needed.
 
 use vt_proto::{
     ids::KeyspaceName,
@@ -31,7 +31,7 @@ fn parts(tables: usize) -> Vec<(String, String)> {
         .collect()
 }
 
-/// One coordinator in the format before large commands, and the unsharded keyspace `shop`.
+/// A state with the unsharded keyspace `shop` and one coordinator, whose log format does not allow large commands.
 fn state() -> State {
     let mut state = Stage::stable_in(format::WORKFLOWS).core.state().clone();
     let coordinator = Coordinator {
@@ -82,7 +82,7 @@ fn a_large_vschema_raises_the_log_format_and_is_then_altered_with_small_commands
 }
 
 #[test]
-fn a_sharding_raises_the_log_format_at_its_start_if_its_switch_will_be_large() {
+fn starting_to_shard_raises_the_log_format_if_the_final_commit_will_be_large() {
     for (tables, expected) in [(100, format::WORKFLOWS), (700, format::LARGE_COMMANDS)] {
         let mut state = state();
         let kind = Kind::ShardKeyspace(Sharding {

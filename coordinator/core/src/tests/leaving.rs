@@ -37,7 +37,7 @@ fn an_acker_is_removed_once_it_stops_acknowledging_and_others_have_its_transacti
     stage.pass(800, &[]);
     assert_eq!(stage.set(0).leaving, leaving(false));
     assert_eq!((stage.goal(2), confirm(&stage)), (Goal::Revoke, false));
-    // Confirmations for an older generation, or only for the epoch, are ignored.
+    // Confirmations that the acker has stopped are ignored if they name an older generation, or only the epoch.
     let asked = generation(&stage);
     stage.report(2).revoked = Some(Epoch(1));
     stage.report(2).silent = Some(Generation(asked.0 - 1));
@@ -159,7 +159,7 @@ fn a_tablet_with_a_stuck_applier_is_not_an_acker_again_until_it_is_cloned() {
     assert_eq!(stage.set(0).ackers, [alias(1), alias(2)].into());
 }
 
-/// The broken replica has received more than the other replica, or the same.
+/// The replica with the applier error has received at least as many transactions as the healthy one.
 #[test]
 fn a_replica_with_an_applier_error_is_not_promoted() {
     for (received, has_more) in [("A:1-12", true), ("A:1-10", false)] {
@@ -292,8 +292,8 @@ fn the_removal_of_an_acker_is_rolled_back_if_it_is_still_needed() {
     }
 }
 
-/// The acker's agent is silent but its mysqld may be running, so the primary confirms a lock-out, which lasts until the
-/// acker has stopped.
+/// The acker's agent is silent but its mysqld may be running. So the primary refuses the acker's replication account (a
+/// lock-out) until the acker has stopped replicating.
 #[test]
 fn an_acker_whose_host_is_silent_is_locked_out() {
     let mut stage = Stage::stable_in(format::NEWEST);
@@ -322,8 +322,8 @@ fn an_acker_whose_host_is_silent_is_locked_out() {
     assert_eq!((&set.ackers, &set.leaving), (&[alias(1)].into(), &None));
     assert_eq!(refused(&stage), [account(2)], "it would acknowledge");
 
-    // The tablet returns. It stops under the current generation, may then connect, and acknowledges once it has caught
-    // up and is recorded as an acker.
+    // The tablet returns. Once it confirms for the current generation that it has stopped acknowledging, it may
+    // connect. It acknowledges again when it has caught up and is recorded as an acker.
     let asked = generation(&stage);
     stage.replication(2).io = ThreadState::Connecting;
     stage.report(2).silent = Some(Generation(asked.0 - 1));
@@ -349,7 +349,7 @@ pub fn refused(stage: &Stage) -> Vec<String> {
     }
 }
 
-/// If the acker is needed after all, it may connect and acknowledge again, since it never stopped counting.
+/// A locked-out acker that is needed after all may connect and acknowledge again: it is still recorded as an acker.
 #[test]
 fn a_lock_out_ends_if_the_acker_is_needed_again() {
     let mut stage = Stage::stable_in(format::NEWEST);
@@ -376,7 +376,7 @@ fn a_leaving_acker_that_falls_silent_is_locked_out() {
     );
 }
 
-/// Lock-outs are stored on the primary. They carry over to its next epoch, but not to another server.
+/// The primary stores which replicas it refuses. That list lasts into its next epoch, but not to another primary.
 #[test]
 fn lock_outs_are_kept_only_if_the_same_server_stays_primary() {
     let old = {
@@ -394,7 +394,7 @@ fn lock_outs_are_kept_only_if_the_same_server_stays_primary() {
     assert_eq!(stay(1, &[2]), [].into());
 }
 
-/// While a coordinator does not understand acker removal, no entry is written that would stop it.
+/// While one coordinator is too old for acker removal, no log entry is written that this coordinator cannot read.
 #[test]
 fn ackers_are_not_removed_while_an_older_coordinator_is_in_the_group() {
     let mut stage = Stage::stable_in(format::COORDINATORS);

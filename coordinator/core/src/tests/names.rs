@@ -15,7 +15,7 @@ fn create(stage: &mut Stage, name: &str, understood: u32) -> Result<Revision, St
 }
 
 #[test]
-fn a_wide_keyspace_name_needs_all_programs_upgraded_and_raises_the_log_format() {
+fn an_extended_keyspace_name_needs_all_programs_upgraded_and_raises_the_log_format() {
     let (old, new) = (format::UNASKED, format::WIDE_NAMES);
     let mut stage = Stage::stable_in(old);
     let member = Coordinator {

@@ -22,7 +22,7 @@ fn lead_anew(stage: &mut Stage) {
     stage.step(Event::LeadershipGained);
 }
 
-/// The snapshot without its version and with lags rounded to steps, for comparison.
+/// The snapshot without its version and with replica lags rounded to buckets, for comparison.
 fn content(snapshot: &RoutingSnapshot) -> RoutingSnapshot {
     let mut content = snapshot.clone();
     content.version = Default::default();
@@ -78,7 +78,7 @@ fn a_dead_primary_is_published_at_once_and_lag_only_periodically() {
     assert!(newest.version > last.version);
 }
 
-/// Longer than an update that changes only lag may be delayed.
+/// A pause longer than the maximum delay of a routing update that changes only replica lag.
 const LAG_PAUSE_MS: u64 = 2 * routing::LAG_INTERVAL_MS;
 
 #[test]
@@ -86,7 +86,7 @@ fn a_new_leader_keeps_the_previous_routing_for_tablets_that_have_not_reported_ye
     let mut stage = Stage::stable(2);
     stage.pass(LAG_PAUSE_MS, &[]);
     let said = published(&mut stage).last().unwrap().snapshot.clone();
-    // Another coordinator, which has relayed that snapshot.
+    // A second coordinator, which as a follower has relayed the leader's last routing snapshot.
     let mut other = Stage {
         core: Core::new(stage.core.state().clone()),
         reports: stage.reports.clone(),
@@ -184,7 +184,7 @@ fn fit(stage: &mut Stage) -> Vec<bool> {
 fn a_replica_that_reports_again_after_a_leader_stall_is_healthy() {
     let mut stage = Stage::stable(1);
     stage.pass(750, &[1]);
-    // The stall is detected at the next tick. The update before that is built when tablet 1's report has expired.
+    // The leader notices its stall only at the next tick, so it first builds an update with tablet 1's report expired.
     stage.now.monotonic_ms += health::OWN_STALL_MS - 20;
     stage.replication(2).sql = ThreadState::Off;
     stage.reports(2);

@@ -1,4 +1,4 @@
-//! Registration, switchover, schema changes, generations and routing, as the records and the routers see them.
+//! Tests of how registration, switchovers and schema changes affect the records, generations and routing.
 
 use super::*;
 use crate::intent;
@@ -159,7 +159,7 @@ fn an_unreachable_rdonly_tablet_does_not_affect_a_switchover() {
     }
 }
 
-/// Data that comes from many servers has long GTID sets, in every epoch and every tablet's report.
+/// Data that was written on many servers makes the GTID sets in each epoch's record and each tablet's report long.
 #[test]
 fn decisions_fit_into_the_log_however_long_gtid_sets_are() {
     for (servers, fits) in [(1, true), (40, true), (600, true), (2_000, false)] {

@@ -1,5 +1,5 @@
-//! Tests of a group restored from an old copy: no tablet gets a desired state below its promised epoch, and no
-//! acknowledged write is lost.
+//! Tests of coordinators restored from an old topology backup: no tablet gets a desired state below its promised epoch,
+//! and no acknowledged write is lost.
 
 use vt_proto::topology::{Coordinator, Standing};
 
@@ -115,7 +115,7 @@ fn a_restored_topology_continues_with_much_higher_indexes_and_revisions() {
     assert!(
         first.next_event > copy.next_event && first.next_schema_change > copy.next_schema_change
     );
-    // Restoring the same backup a second later gives an index above anything that the first group could reach.
+    // Restoring the same backup a second later gives a log index above any that the first restore could reach.
     let again = restored(copy, me(), "", LATER_MS + 1_000).unwrap();
     assert!(again.applied >= first.applied + 1_000_000);
     // Restoring a backup of the restored group raises the index again.
@@ -282,7 +282,7 @@ fn deleting_an_rdonly_tablet_after_a_restore_counts_as_no_loss() {
     stage.heal(&[1]);
 }
 
-/// The backup lacks later epochs, so its history cannot tell which tablet replicated from which since.
+/// The backup lacks the later epochs, so its history is no guide to the tablets' current replication sources.
 #[test]
 fn a_restore_clears_the_history_of_epochs() {
     let mut copy = Stage::stable(1).core.state().clone();

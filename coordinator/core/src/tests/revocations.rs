@@ -1,4 +1,4 @@
-//! Revocations reach the routers, and cannot lock out their caller or the majority.
+//! Tests that certificate revocations reach the routers, and cannot lock out the caller or most coordinators.
 
 use vt_proto::revocation::{Revocation, RevokedId};
 

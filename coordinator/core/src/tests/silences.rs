@@ -84,8 +84,8 @@ fn ackers_that_lost_the_primary_just_before_its_agent_went_silent_confirm_its_de
     }
 }
 
-/// An agent that is killed right after its promotion is silent while its ackers have only just connected. A primary
-/// that goes silent in a switchover may be read-only, and would not get the order to open again.
+/// A primary that goes silent during a switchover may be read-only, and would not get the order to accept writes again,
+/// so it is failed over.
 #[test]
 fn a_primary_that_goes_silent_during_a_switchover_is_failed_over() {
     for (silent, epoch) in [(&[0][..], Epoch(2)), (&[0, 2], Epoch(1))] {
@@ -177,7 +177,7 @@ fn a_leader_stall_or_election_restarts_the_silence_timeout() {
 }
 
 #[test]
-fn many_simultaneous_silences_are_blamed_on_the_leader_for_a_while() {
+fn failovers_wait_when_many_primaries_go_silent_as_the_leader_may_be_at_fault() {
     let mut stage = Stage::stable(4);
     for index in [1, 2, 4, 5] {
         stage.replication(index).heartbeat_age_ms = Some(1_500);
@@ -202,7 +202,7 @@ fn an_acker_that_does_not_replicate_yet_does_not_count_as_having_lost_the_primar
     }
     stage.pass(5_000, &[0]);
     assert_eq!(stage.set(0).phase, Phase::Stable);
-    // The grace period is limited.
+    // After a grace period, ackers that still do not replicate count as having lost the primary.
     stage.pass(6_000, &[0]);
     assert!(matches!(stage.set(0).phase, Phase::Revoking { .. }));
 }

@@ -132,7 +132,7 @@ fn old_and_new_members_have_identical_state_until_the_last_is_upgraded() {
     }
 }
 
-/// Once all members understand it, a refusal is stored in the log and in snapshots, and returned for every retry.
+/// Once all coordinators support it, a refused request is stored in the log and snapshots, so retries are refused too.
 #[test]
 fn refusals_are_logged_only_once_the_last_member_is_upgraded() {
     const ID: &str = "refused";

@@ -24,7 +24,7 @@ fn user(grants: &[(&str, &str)]) -> SqlUser {
     })
 }
 
-/// The sharded keyspace `shop` with the schema change 1 and the sharding 2, and the unsharded `ids`.
+/// A state with the sharded keyspace `shop`, its workflows 1 (schema change) and 2 (sharding), and the unsharded `ids`.
 fn state() -> State {
     let mut stage = Stage::stable_in(format::NEWEST);
     let [shop, ids] = ["shop", "ids"].map(|it| it.parse().unwrap());

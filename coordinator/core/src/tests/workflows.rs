@@ -112,7 +112,7 @@ impl Stage {
         .map(drop)
     }
 
-    /// Makes a replica set's primary report a complete copy for the newest order, after `change` edits the report.
+    /// Makes a set's primary report that the workflow's copy is complete. `change` edits the report before it is sent.
     fn engine(&mut self, set: u32, switched: bool, change: impl FnOnce(&mut WorkflowReport)) {
         let mut report = WorkflowReport {
             id: self.workflow().id,
@@ -153,7 +153,7 @@ impl Stage {
 }
 
 #[test]
-fn a_switch_is_in_doubt_until_its_silent_primary_reports() {
+fn the_outcome_of_a_workflow_switch_is_unknown_until_its_silent_primary_reports() {
     let in_doubt = |stage: &Stage| {
         stage
             .scratch_routes()
@@ -248,7 +248,7 @@ fn a_sharded_keyspace_can_be_resharded_and_its_past_layouts_are_known() {
 }
 
 #[test]
-fn a_switch_waits_for_the_copy_and_the_replicas() {
+fn a_workflow_switches_only_when_the_copy_and_the_replicas_have_caught_up() {
     let obstacles: [fn(&mut WorkflowReport); 4] = [
         |it| it.set_step(Step::Comparing),
         |it| it.diff = 0,

@@ -35,7 +35,6 @@ fn go_on(stage: &mut Stage, total_ms: u64) {
     }
 }
 
-/// The expected outcome.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Then {
     Failover,
@@ -104,7 +103,7 @@ fn an_overloaded_primary_is_detected_by_a_coordinator_that_stalls_too() {
         stage.step(Event::LeadershipGained);
     }
     assert_eq!(stage.set(0).phase, Phase::Stable, "it leads anew");
-    // No switchover starts within ten seconds after the leader first sees the record.
+    // No switchover starts within ten seconds after a new leader first sees the replica set's record.
     go_on(&mut stage, 11_000);
     assert_eq!(stage.set(0).phase, handing_over_to(1));
 }
@@ -134,7 +133,7 @@ fn each_kind_of_write_failure_on_the_primary_has_its_own_response() {
         ((Some(Unknown), Good), well, 31_000, HandOverForLoad),
         ((Some(Refused), Good), well, 40_000, Alarm("refuses writes")),
         ((None, Stalled), well, 40_000, Alarm("still writes")),
-        // Waiting for acknowledgements is a problem of the ackers.
+        // Commits that wait for acknowledgements point to a fault of the ackers, not of the primary.
         (
             (Some(Acknowledgements), Stalled),
             well,
@@ -326,7 +325,7 @@ fn a_primary_cut_off_from_its_ackers_while_commits_wait_is_replaced() {
     }
 }
 
-/// Semi-sync was switched off while commits waited, so their clients got an OK; or the acker that has them is down.
+/// Only the primary has writes that got an OK: semi-sync was switched off while they waited, or their acker is down.
 #[test]
 fn a_live_primary_with_the_only_copy_of_confirmed_writes_is_not_replaced() {
     for (is_open, received, is_replaced) in [
@@ -357,7 +356,7 @@ fn a_live_primary_with_the_only_copy_of_confirmed_writes_is_not_replaced() {
 
 /// Heartbeats arrive but acknowledgements do not. The check uses received GTIDs, so slowness alone causes no failover.
 #[test]
-fn commits_that_wait_although_they_were_received_end_in_a_failover() {
+fn a_failover_starts_when_commits_keep_waiting_although_ackers_have_received_them() {
     // Columns: the GTIDs that each acker has received, the GTIDs that the primary is committing, whether the ackers
     // keep reconnecting, and whether a failover starts.
     for (received, committing, reconnect, is_dead) in [

@@ -1,8 +1,8 @@
 //! Decides the steps of a move. `docs/internals/moves.md` explains why no write is lost.
 //!
-//! The commit point of a switch is here. One commit gives the shards to the other replica set, once the old primary has
-//! closed them and the new one has applied everything before that. The commit that gives up instead changes the
-//! same record, so only one of the two can happen.
+//! A move switches by one commit to the coordinators' log, which gives the shards to the other replica set once the old
+//! primary has stopped their writes and the new one has applied them all. Abandoning the switch changes the same
+//! record, so only one of the two commits can happen.
 
 use vt_proto::{
     gtid::GtidSet,
@@ -17,7 +17,7 @@ use crate::log::{checks::refuse, command::RecordValue, refusal::Refusal, state::
 
 /// The longest that one switch attempt may hold writes, excluding the time for renaming tables.
 const SWITCH_MS_MAX: u64 = 3_000;
-/// Multiplies the old primary's estimated rename time, which assumes one idle server. Both may rename, under load.
+/// A safety factor for the old primary's estimate of the table renames, since both primaries may rename, under load.
 const RENAME_FACTOR: u64 = 8;
 
 pub(super) fn check_restores(state: &State, moved: &Move) -> Result<(), Refusal> {
@@ -41,7 +41,7 @@ pub(super) fn check_action(workflow: &Workflow, action: Action) -> Result<(), St
     Ok(())
 }
 
-/// The copy that a move has left behind is brought up to date only on request.
+/// The state of a move that idles after a switch. The data left behind is brought up to date only on request.
 pub(super) fn resting_state(workflow: &Workflow) -> Option<WorkflowState> {
     let is_at_rest = !workflow.switches.is_empty() && !workflow.switch_wanted;
     match (
@@ -54,7 +54,7 @@ pub(super) fn resting_state(workflow: &Workflow) -> Option<WorkflowState> {
     }
 }
 
-/// New revisions make the desired states of both newer, also of one that has no shard.
+/// Both replica sets' records, to be rewritten unchanged so that their agents get a newer generation, shards or not.
 pub(super) fn both_sets(state: &State, moved: &Move) -> Vec<RecordValue> {
     let sets = [&moved.from, &moved.to].map(|it| state.replica_sets.get(it));
     let sets = sets.into_iter().flatten();
@@ -71,7 +71,7 @@ impl Situation<'_> {
             return Some(stopped);
         }
         if workflow.phase == Phase::Cleaning {
-            // An operator may have deleted the tablets of a clone that cannot succeed.
+            // A set without tablets counts as cleaned up: an operator may have deleted them after a failed clone.
             let is_clean = |report: Option<&WorkflowReport>, set| match report {
                 Some(report) => report.step() == Step::Cleaned,
                 None => self.state.tablets_of(set).next().is_none(),
@@ -98,8 +98,8 @@ impl Situation<'_> {
         }
     }
 
-    /// Begins the switch, and records the GTID set from which the target's copy is complete. A new clone has recorded
-    /// it already.
+    /// Begins a move's switch, and records the GTID set at which the target has all copied rows. For the first switch
+    /// of a move by clone, that GTID set is already recorded.
     fn begin_handover(
         &self,
         moved: &Move,
@@ -156,7 +156,7 @@ impl Situation<'_> {
             switch.are_first = count(to) == 0;
             switch.are_last = count(from) == moved.ranges.len();
         }
-        // Comparisons requested before the switch were for the opposite direction.
+        // Row comparisons requested before the move's switch were for the opposite direction, so they are reset.
         next.diff = 0;
         let message = format!(
             "has moved its data from {from} to {to}, after {} ms",

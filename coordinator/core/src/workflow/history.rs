@@ -1,4 +1,4 @@
-//! A keyspace's shards at a point in its past, which restores need.
+//! Reconstructs a keyspace's shards at a past point in time, for restores.
 
 use vt_proto::{
     gtid::GtidSet,
@@ -10,12 +10,12 @@ use super::kinds;
 pub use super::layouts::{Layout, Switched};
 use crate::log::state::State;
 
-/// The switches of a keyspace, oldest first. Their workflows never overlap in time.
+/// The switches of all workflows of a keyspace, oldest first. These workflows never overlap in time.
 pub fn switches<'a>(state: &'a State, keyspace: &KeyspaceName) -> Vec<Switched<'a>> {
     let all = || state.workflows.values().map(|it| &it.value);
     let own = all().filter(|it| it.involves(keyspace));
     let each = own.flat_map(|it| it.switches.iter().map(move |switch| (it, switch)));
-    // Early records do not name their replica set.
+    // Switches recorded by early releases do not name their replica set, so it is inferred.
     let first_move = all().find_map(|it| it.as_move().filter(|_| it.keyspace == *keyspace));
     let mut shards = state.shards.values().map(|it| &it.value);
     let first_shard = shards
@@ -40,7 +40,7 @@ pub fn switches<'a>(state: &'a State, keyspace: &KeyspaceName) -> Vec<Switched<'
     each.filter_map(switched).collect()
 }
 
-/// The switches after the last one that `is_past` accepts.
+/// The workflow switches that follow the last one for which `is_past` is true.
 pub fn later<'a>(
     mut all: Vec<Switched<'a>>,
     is_past: impl Fn(&Switched<'a>) -> bool,
@@ -54,7 +54,7 @@ impl Switched<'_> {
     }
 }
 
-/// The current layout with these switches undone.
+/// The keyspace's shards and vschema as they were before the workflow switches in `later`.
 pub fn layout_before<'a>(
     state: &State,
     keyspace: &KeyspaceName,

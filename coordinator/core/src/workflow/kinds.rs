@@ -32,12 +32,12 @@ pub(crate) fn of(kind: &Kind) -> Box<dyn WorkflowKind + '_> {
     }
 }
 
-/// The defaults suit a kind that copies within one server, and whose switch changes nothing but its [`Workflow::layout`].
+/// One kind of workflow. The defaults suit one that copies within a server and changes only its [`Workflow::layout`].
 pub(crate) trait WorkflowKind {
-    /// Refuses a request that the records do not allow, or completes it with what follows from them.
+    /// Validates a request to start a workflow against the topology, and fills in the fields derived from it.
     fn accept(&self, state: &State, keyspace: &KeyspaceName) -> Result<Kind, Refusal>;
 
-    /// For a move: adds to what the old primary has found, and chooses the method. `target` is what the new one has found.
+    /// For a move: adds to the source primary's check result, and chooses copy or clone. `target` is the other's.
     fn judge(&self, _: &State, _: &Health, _: &KeyspaceName, _: &mut Checked, _target: &Checked) {}
 
     /// The first record of an accepted workflow, and a replica set that changes in the same commit.
@@ -45,44 +45,44 @@ pub(crate) trait WorkflowKind {
         Ok((situation.workflow.clone(), None))
     }
 
-    /// Refuses an operator's request that other kinds would allow.
+    /// Refuses an operator's action that this kind of workflow does not allow in its current state.
     fn check_action(&self, _: Situation<'_>, _: Action) -> Result<(), String> {
         Ok(())
     }
 
-    /// The next step, if one is due.
+    /// The workflow's next step, if one is due.
     fn decide(&self, situation: Situation<'_>) -> Option<Decision> {
         situation.decide_rename(|_| None)
     }
 
-    /// A state that the primaries' reports do not show, and what the workflow waits for in it.
+    /// The workflow's state and what it waits for, if the primaries' reports do not show that state.
     fn status(&self, _: Situation<'_>) -> Option<(WorkflowState, String)> {
         None
     }
 
-    /// The schemas that had the tables at the start. None: all that the keyspace has on a primary.
+    /// The schemas that held the tables when the workflow began. None: all the keyspace's schemas on a primary.
     fn schemas(&self, workflow: &Workflow) -> Option<Vec<String>> {
         workflow
             .layout(false)
             .map(|_| layouts::schemas(workflow, false))
     }
 
-    /// What else is written together with the workflow's own record. `state` has the records as they were before.
+    /// Other records to write in the same commit as the workflow's record. `state` is the state before that commit.
     fn records(&self, _: &State, _next: &Workflow) -> Vec<RecordValue> {
         Vec::new()
     }
 
-    /// For restores: takes back what a switch did to the keyspace.
+    /// For restores: reverts in `layout` the changes that one switch of this workflow made to the keyspace.
     fn undo<'a>(&self, switched: &Switched<'a>, layout: &mut Layout<'a>) {
         layouts::undo(switched, &mut layout.shards);
     }
 
-    /// What routers must hold, and keep DDL away from.
+    /// Tells routers for which tables they must hold statements and refuse DDL.
     fn routes(&self, _: &State, workflow: &Workflow) -> Vec<WorkflowRoute> {
         vec![layouts::route(workflow)]
     }
 
-    /// The routing rules that it adds to one of its keyspaces.
+    /// The routing rules that the workflow adds to one of its keyspaces.
     fn routing_rules(&self, _: &Workflow, _: &KeyspaceName) -> Vec<RoutingRule> {
         Vec::new()
     }

@@ -1,4 +1,4 @@
-//! What the kinds that change a keyspace's shards share: choosing them, and what a switch between two layouts changes.
+//! Code shared by the workflows that change a keyspace's shards: selecting shards, and updating their records.
 
 use std::collections::BTreeSet;
 
@@ -20,23 +20,23 @@ use crate::log::{
     vschema,
 };
 
-/// The maximum number of shards. Each gets every table, and a switch back renames them all while writes wait.
+/// The maximum number of shards. Each has every table, and reverting a sharding renames them all while writes wait.
 pub(super) const SHARDS_MAX: u16 = 256;
 
-/// A switch that has changed a keyspace's shards, their places, or its set of tables.
+/// A workflow's switch that has changed a keyspace's shards, their replica sets, or its set of tables.
 pub struct Switched<'a> {
     pub workflow: &'a Workflow,
     pub switch: &'a Switch,
-    /// The replica set that has the data afterwards.
+    /// The replica set that holds the data after the workflow's switch.
     pub set: &'a ReplicaSetName,
-    /// A GTID set of that replica set is after the switch if it contains these transactions.
+    /// A server of the replica set `set` has applied the workflow's switch if it has these GTIDs.
     pub mark: GtidSet,
 }
 
 pub struct Layout<'a> {
     /// Sorted by key range.
     pub shards: Vec<Shard>,
-    /// The vschema at that time. None if no workflow has replaced it since.
+    /// The keyspace's vschema at the time of this layout. None if no workflow has replaced it since.
     pub vschema: Option<&'a VschemaParts>,
 }
 
@@ -72,7 +72,7 @@ pub(super) fn present_vschema(state: &State, keyspace: &KeyspaceName) -> Vschema
     Vec::from_iter(parts.map(|(table, spec)| (table.to_owned(), spec.to_owned())))
 }
 
-/// The shards on both sides of each workflow that has ever changed a keyspace's layout, the oldest first.
+/// The shard ranges before and after each workflow that has changed the keyspace's shards, oldest first.
 pub(super) fn past_shards(state: &State, keyspace: &KeyspaceName) -> Vec<Vec<KeyRange>> {
     let all = state.workflows.values().map(|it| &it.value);
     let own = all.filter(|it| it.keyspace == *keyspace && !it.switches.is_empty());
@@ -104,7 +104,7 @@ fn shards(workflow: &Workflow, ranges: Vec<KeyRange>, set: &ReplicaSetName) -> V
     ranges.into_iter().map(shard).collect()
 }
 
-/// If this commit switches between layouts: the shards and vschema that it deletes, and then those that it writes.
+/// If storing `workflow` switches the keyspace's shards: the shard and vschema records to delete, and those to write.
 pub(super) fn switch(
     state: &State,
     workflow: &Workflow,
@@ -132,7 +132,7 @@ pub(super) fn switch(
     Some((old_shards.chain(old_tables).collect(), written))
 }
 
-/// Takes the shards of a switch back.
+/// Replaces in `all` the shards that a workflow's switch created by those that existed before it.
 pub(super) fn undo(it: &Switched<'_>, all: &mut Vec<Shard>) {
     let layouts = [it.switch.forward, !it.switch.forward].map(|side| it.workflow.layout(side));
     if let [Some((after, _)), Some((before, _))] = layouts {
@@ -141,7 +141,7 @@ pub(super) fn undo(it: &Switched<'_>, all: &mut Vec<Shard>) {
     }
 }
 
-/// Keeps DDL away from the whole keyspace, and holds its statements during a switch.
+/// A route that makes routers refuse DDL in the whole keyspace, and hold its statements while the workflow switches.
 pub(super) fn route(workflow: &Workflow) -> WorkflowRoute {
     WorkflowRoute {
         name: workflow.name(),

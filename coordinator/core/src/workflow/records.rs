@@ -1,4 +1,4 @@
-//! The commits that store a workflow, and the orders for its primaries.
+//! Builds the commits that store a workflow's record, and the instructions that its primaries receive.
 
 use std::collections::{BTreeMap, BTreeSet};
 

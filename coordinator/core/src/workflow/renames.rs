@@ -1,7 +1,7 @@
 //! The steps of a workflow that copies within one server.
 //!
-//! The commit point of its switch is not here. It is the RENAME TABLE on the primary, and the record follows what the
-//! primary reports. So no decision of a leader, however late, can route writes to tables that are not in use.
+//! Its switch takes effect with the RENAME TABLE on the primary; the workflow's record only follows the primary's
+//! report. So even a delayed decision of a leader cannot route writes to tables that are no longer in use.
 
 use vt_proto::{
     topology::{Phase as SetPhase, ReplicaSet},
@@ -16,7 +16,7 @@ const SILENT_SWITCH_MS_MAX: u64 = 3_000;
 const SWITCH_MS_MAX: u64 = 60_000;
 
 impl Situation<'_> {
-    /// `way_back_end` says why a workflow that has switched must be completed now.
+    /// The next step of a workflow that switches by RENAME TABLE. `way_back_end` says why it can no longer be reverted.
     pub(super) fn decide_rename(
         &self,
         way_back_end: impl Fn(&[&WorkflowReport]) -> Option<&'static str>,
@@ -74,8 +74,8 @@ impl Situation<'_> {
             .then(|| self.failed_switch(failed.switch_failure.clone()))
     }
 
-    /// Abandons a switch that timed out, which only releases the routers. If the primary reports later that it has
-    /// switched, the record follows.
+    /// Abandons a workflow's switch that timed out, so that routers stop holding statements. If the primary later
+    /// reports that it did switch, the workflow's record is updated.
     fn abandon_switch(&self) -> Option<Decision> {
         if self.workflow.phase != Phase::Switching {
             return None;
@@ -86,7 +86,7 @@ impl Situation<'_> {
             Some(primary) if set.phase == SetPhase::Stable => {
                 self.health.silent_ms(primary, self.now)
             }
-            // A long failover must not also hold the reads that replicas could serve.
+            // During a failover the switch's age counts, so routers do not keep holding reads that replicas can serve.
             _ => self.age_ms(),
         };
         let is_silent = sets

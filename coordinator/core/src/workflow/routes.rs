@@ -6,16 +6,16 @@ use vt_vschema::Vschema;
 use super::{kinds, situation::unfinished};
 use crate::log::{moves, state::State, vschema};
 
-/// How many switches a reader of a keyspace's binary log may fall behind.
+/// Routers get this many of a keyspace's newest shard moves, so a binary log reader may lag by that many.
 const HANDOVERS_ROUTED_MAX: usize = 128;
 
-/// The newest hand-overs of a keyspace's shards, which are sent to routers.
+/// The newest moves of a keyspace's shards between replica sets, which are sent to routers.
 pub fn newest_handovers(state: &State, keyspace: &KeyspaceName) -> Vec<Handover> {
     let mut all = moves::handovers(state, keyspace);
     all.split_off(all.len().saturating_sub(HANDOVERS_ROUTED_MAX))
 }
 
-/// The workflows whose tables must not get DDL.
+/// The routes of a keyspace's unfinished workflows, which make routers refuse DDL on their tables.
 pub fn routes(state: &State, keyspace: &KeyspaceName) -> Vec<WorkflowRoute> {
     let all = unfinished(state, keyspace);
     Vec::from_iter(all.flat_map(|it| kinds::of(&it.kind).routes(state, it)))

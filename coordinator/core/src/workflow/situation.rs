@@ -14,13 +14,13 @@ use vt_proto::{
 
 use crate::{event::Now, health::Health, log::state::State};
 
-/// A switch begins only while the copy and all replicas lag by less than this.
+/// A workflow's switch begins only while its copy and all replicas lag by less than this.
 pub(super) const LAG_MS_MAX: u64 = 1_000;
-/// The pause after a failed switch doubles up to this.
+/// The longest pause before a workflow retries a failed switch. The pause doubles with each failure.
 const RETRY_MS_MAX: u64 = 30 * 60_000;
 /// The free space that a copy must leave on every disk.
 const SPARE_BYTES: u64 = 256 << 20;
-/// The failure of a switch whose outcome is unknown. It stays in the record until the primary has reported again.
+/// The error for a workflow's switch whose outcome is unknown. It is recorded until the primary reports again.
 pub(super) const SILENT_PRIMARY: &str = "the primary did not report in time";
 
 /// The inputs for decisions about one workflow.
@@ -32,7 +32,7 @@ pub struct Situation<'a> {
     pub workflow: &'a Workflow,
 }
 
-/// The next record, and the kind and text of its audit event.
+/// The workflow's new record, and the kind and text of the audit event for the change.
 pub(crate) type Decision = (Workflow, EventKind, String);
 
 pub(super) fn changed(next: Workflow, message: &str) -> Decision {
@@ -84,7 +84,7 @@ pub fn lacks_room(
 }
 
 impl<'a> Situation<'a> {
-    /// The report of a replica set's primary, if that accepts writes.
+    /// The report of a replica set's primary, if the primary accepts writes.
     pub(super) fn open_primary(&self, set: &ReplicaSetName) -> Option<&'a Report> {
         let set = &self.state.replica_sets.get(set)?.value;
         let report = self.health.answer(set.primary.as_ref()?, self.now)?;
@@ -97,13 +97,13 @@ impl<'a> Situation<'a> {
         reports.find(|it| (it.id, it.order) == (self.workflow.id, self.workflow.order))
     }
 
-    /// None unless all primaries have reported.
+    /// Each primary's report about the workflow. None unless all of them have reported.
     pub fn reports(&self) -> Option<Vec<&'a WorkflowReport>> {
         let sets = sets(self.state, self.workflow);
         sets.iter().map(|set| self.report(set)).collect()
     }
 
-    /// The time since the workflow last changed. It is absolute, so a clock set back cannot prolong a pause or hold.
+    /// The time since the workflow last changed, as an absolute difference: a clock set back cannot prolong a wait.
     pub(super) fn age_ms(&self) -> u64 {
         self.now.unix_ms.abs_diff(self.workflow.changed_ms)
     }
@@ -186,7 +186,7 @@ impl<'a> Situation<'a> {
         })
     }
 
-    /// Why a switch cannot begin now, although the copy is complete.
+    /// Why the workflow cannot switch now, although its copy is complete.
     pub(super) fn obstacle(&self, reports: &[&WorkflowReport]) -> Option<String> {
         if let Some(report) = reports.iter().find(|it| !it.waits_for.is_empty()) {
             return Some(report.waits_for.clone());
@@ -196,7 +196,7 @@ impl<'a> Situation<'a> {
         }
         let sets = sets(self.state, self.workflow);
         let sets = sets.iter().filter_map(|it| self.state.replica_sets.get(it));
-        // Until a replica has applied the switch, the new routing finds no tables there.
+        // Ackers must not lag: until a replica has applied the table renames, queries routed to it find no tables.
         let mut ackers = sets.flat_map(|it| &it.value.ackers);
         let lag_ms = |alias| {
             self.health
@@ -240,7 +240,7 @@ impl<'a> Situation<'a> {
         changed(next, &message)
     }
 
-    /// Ends the doubt about a switch that has turned out not to have happened.
+    /// Records that a workflow's switch, whose outcome was unknown, did not happen.
     pub(super) fn end_doubt(&self, failure: &str, message: &str) -> Decision {
         let mut next = self.workflow.clone();
         failure.clone_into(&mut next.switch_failure);

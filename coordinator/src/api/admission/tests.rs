@@ -17,7 +17,7 @@ fn connection(port: u16) -> Connection {
 fn came(turn: &mut WaitingCall) -> bool {
     let came = turn.receiver.try_recv().is_ok();
     if came {
-        // The admission is consumed, so the test must free the slot itself.
+        // Receiving the admission means that dropping the call no longer frees its slot; the test must do so.
         turn.receiver.close();
     }
     came

@@ -34,8 +34,8 @@ use crate::{
 const PLAN_LIMIT: Duration = Duration::from_secs(3_600);
 /// How long a plan waits for the archive to reach the present.
 const ARCHIVE_PATIENCE: Duration = Duration::from_secs(10);
-/// The extra wait for a GTID set or new backup that includes write probes. Those of an idle primary are archived only
-/// once a minute.
+/// The extra wait if the GTID set or backup to restore includes heartbeat writes. On an idle primary, those are
+/// archived only once a minute.
 const PROBE_PATIENCE: Duration = Duration::from_secs(55);
 const PROBES_MAX: u64 = 150;
 /// The time limit for reading one manifest.
@@ -73,7 +73,7 @@ impl Backups {
             let needs = ledger
                 .clone()
                 .needed_from_archive(aim.clone(), backup.clone(), now_ms);
-            // The plan reports a store or a manifest that cannot be read.
+            // Errors are ignored here: planning the restore will report an unreadable store or manifest.
             if let Ok(Some((set, wanted))) = apart(MANIFEST_LIMIT, Box::pin(needs)).await {
                 self.wait_for_probes(set, wanted, deadline + PROBE_PATIENCE)
                     .await?;
@@ -186,8 +186,8 @@ fn agreement(
     })
 }
 
-/// The scope in which a restore must be consistent. A tablet needs none: it catches up with its primary. A GTID,
-/// statement or backup is restored exactly, and a single replica set's latest state should lose as little as possible.
+/// Across what a restore must be consistent. None for a tablet, which catches up with its primary. A GTID, statement or
+/// backup is restored exactly. Restoring one replica set to its latest state should lose as little as possible.
 fn scope(wish: &Wish, aim: &Aim, is_one_of_several: bool) -> Option<Scope> {
     match (&wish.what, aim) {
         (What::Tablet(_), _) => None,
@@ -206,7 +206,7 @@ fn is_behind(context: &BackupContext<'_>, now_ms: u64) -> bool {
     is_written && context.archive().is_none_or(|it| it.fresh_ms < now_ms)
 }
 
-/// Whether the archive lacks so few GTIDs of `wanted` that they may be write probes that are not archived yet.
+/// Whether the archive lacks so few GTIDs of `wanted` that they may be just heartbeat writes not yet archived.
 fn is_just_ahead(context: &BackupContext<'_>, wanted: &GtidSet) -> bool {
     let lacking = context
         .archive()

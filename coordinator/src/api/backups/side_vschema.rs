@@ -4,7 +4,7 @@
 use serde_json::{Map, Value, json};
 use vt_coordinator_core::log::vschema::BESIDES;
 
-/// Builds the vschema of `tables` (empty: all) from the live keyspace's. Each table keeps only what locates its rows.
+/// Builds the vschema of `tables` (empty: all) from the live one. Tables keep only what decides the shard of a row.
 pub(super) fn of<'a>(
     parts: impl Iterator<Item = (&'a str, &'a str)>,
     tables: &[String],

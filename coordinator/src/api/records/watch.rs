@@ -1,5 +1,5 @@
-//! Streams record changes to one subscriber, which has a position in the node's window instead of a queue. A subscriber
-//! that falls behind the window gets the full state and continues from there.
+//! Streams record changes to one subscriber, which reads from the node's shared buffer of recent changes. A subscriber
+//! that falls behind the buffer gets the full state and continues from there.
 
 use std::{
     collections::BTreeSet,
@@ -27,7 +27,7 @@ const UPDATE_ENTRIES_MAX: usize = 256;
 /// The size limit of one update, below the default message limit of gRPC clients (4 MiB).
 const UPDATE_BYTES_MAX: usize = 1 << 20;
 
-/// A whole state at a revision, encoded.
+/// All records at one revision, encoded.
 struct Full {
     revision: Revision,
     deltas: Vec<Delta>,
@@ -48,7 +48,7 @@ impl FullStates {
         }
     }
 
-    /// A full state that is recent enough for the window to have all later changes.
+    /// All records, at a revision so recent that the buffer of recent changes has all later ones.
     async fn get(&self) -> Result<Arc<Full>, Status> {
         let mut newest = self.newest.lock().await;
         if let Some(full) = newest.as_ref()
@@ -116,7 +116,7 @@ impl RecordSubscriber {
         }
     }
 
-    /// The next part of a full state.
+    /// The next update of a full transfer of all records, of which `sent` have been sent.
     fn part(&mut self, full: Arc<Full>, sent: usize) -> RecordsUpdate {
         let mut update = RecordsUpdate {
             revision: full.revision.0,

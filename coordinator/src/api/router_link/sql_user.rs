@@ -80,7 +80,7 @@ fn name<T: FromStr<Err: ToString>>(text: &str) -> Result<T, Refusal> {
 impl SqlUserRequests {
     pub(super) async fn answer(&self, question: AgentRequest) -> Result<AgentAnswers, Status> {
         let what = match question.what {
-            // It only empties caches, and needs no user.
+            // A notice of changed tables only clears the other routers' caches, so it needs no user.
             Some(What::TablesChanged(_)) => {
                 return Ok(self.service.routers.relay(self.link, question).await);
             }
@@ -192,7 +192,7 @@ impl SqlUserRequests {
             intent::alter_vschema(state, &name(&change.keyspace)?, asked, "", now)
         };
         let written = write_ahead(&self.service.node, String::new(), 0, build).await?;
-        // The wait is short, because a router of an earlier release times out after little more than a second.
+        // Waits only briefly for routers to get the change: one of an earlier release times out after about a second.
         let _ = timeout(
             ANSWER_TIME_MAX / 2,
             await_routers(&self.service.routers, written.revision),

@@ -44,7 +44,7 @@ pub(super) struct Schema {
 
 pub(super) static SCHEMA: LazyLock<Schema> = LazyLock::new(|| {
     let mut schema = Schema::default();
-    // Without descriptors, every answer to a viewer fails.
+    // If the protobuf descriptors cannot be decoded, the schema is empty and every answer to a viewer fails.
     for file in FileDescriptorSet::decode(FILE_DESCRIPTOR_SET)
         .unwrap_or_default()
         .file
@@ -137,7 +137,7 @@ fn rewrite(name: &str, mut bytes: &[u8]) -> Option<Vec<u8>> {
     Some(out)
 }
 
-/// The message of this name as a viewer may read it.
+/// Redacts a protobuf message of the type `name` for a viewer.
 pub fn message<T: Message + Default>(name: &str, message: &T) -> T {
     let bytes = rewrite(name, &message.encode_to_vec());
     bytes
@@ -145,7 +145,7 @@ pub fn message<T: Message + Default>(name: &str, message: &T) -> T {
         .unwrap_or_default()
 }
 
-/// The body of a method's answer as a viewer may read it, also if that is a stream.
+/// Redacts the response body of a gRPC method for a viewer, including streamed responses.
 pub fn body(method: &str, inner: Body) -> Body {
     Body::new(Rewritten {
         name: SCHEMA.answers.get(method).map_or("", String::as_str),
@@ -202,7 +202,7 @@ impl http_body::Body for Rewritten {
         }))
     }
 
-    /// Forwarded, because an error has its status in the headers, and those must end the stream.
+    /// Delegates to the inner body: a gRPC error has its status in the headers, which must then end the stream.
     fn is_end_stream(&self) -> bool {
         self.inner.is_end_stream()
     }

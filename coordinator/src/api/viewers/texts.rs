@@ -1,5 +1,5 @@
-//! Findings, events and statements as a viewer may read them. Their sentences say what happened first, and quote an
-//! agent or MySQL only after a colon, so many of them can be shown up to there.
+//! Redacts findings, events and statements for a viewer. A message first says what happened, and quotes an agent or
+//! MySQL only after a colon, so the text before the colon can often be shown.
 
 use vt_coordinator_core::{findings::Finding, log::records::RecordKind};
 use vt_proto::{
@@ -33,7 +33,7 @@ pub fn finding(finding: &Finding) -> Finding {
         | ReplicationStopped | RestoreGap | RowsHidden | WritesWait => {
             (up_to(sentence, ": "), next_step)
         }
-        // The next steps of these two findings name the user who holds a lock.
+        // The advice of these two findings is hidden, because it names the user who holds a lock.
         Lag => (sentence.clone(), ASK_AN_OPERATOR),
         LockWait => (up_to(sentence, "; "), ASK_AN_OPERATOR),
         #[allow(
@@ -187,7 +187,7 @@ pub fn event(event: &AuditEvent) -> AuditEvent {
     }
 }
 
-/// The statement without literals and comments. It is cut where an account name may follow, since that needs no quotes.
+/// The statement without literals and comments, cut off where an account name may follow, as those can be unquoted.
 pub fn statement(sql: &str) -> String {
     let (bytes, mut shown, mut before) = (sql.as_bytes(), String::new(), &b""[..]);
     let is_among = |word: &[u8], words: &str| {

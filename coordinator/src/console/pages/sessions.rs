@@ -40,7 +40,7 @@ fn wait_tree(sessions: &[BusySession]) -> Vec<(usize, &BusySession)> {
         .filter(|it| is_in_tree(it))
         .partition(|it| it.blocked_by.is_none());
     let (mut tree, mut seen) = (Vec::new(), BTreeSet::new());
-    // Sessions that no root leads to wait in a cycle, or for a session that is not listed.
+    // Sessions that are not below a root blocker wait in a cycle, or for a session that is not listed.
     let mut open = Vec::from_iter(roots.into_iter().chain(others).rev().map(|it| (0, it)));
     while let Some((depth, session)) = open.pop() {
         if seen.insert((session.link, session.id)) {

@@ -155,7 +155,7 @@ async fn a_member_with_a_full_disk_can_be_stopped() {
 }
 
 #[tokio::test]
-async fn data_that_is_missing_after_a_full_disk_is_an_error() {
+async fn a_disk_found_damaged_while_recovering_from_being_full_is_a_fatal_error() {
     let (disc, inner) = (Arc::<Disc>::default(), MemoryStorage::default());
     disc.full.store(true, Ordering::SeqCst);
     let (mut disk, thread) = start(&disc, &inner);

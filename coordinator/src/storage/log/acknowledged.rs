@@ -2,7 +2,7 @@
 //!
 //! Two slots are written alternately, after each flush of the log and before the acknowledgement, and are not flushed
 //! themselves. A process crash loses nothing. A power failure may leave an older value, which is still a valid lower
-//! bound; the log then decides.
+//! bound for the end of the log.
 
 use std::io;
 

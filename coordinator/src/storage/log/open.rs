@@ -17,7 +17,7 @@ use super::{
 };
 
 impl Log {
-    /// Opens the log and returns it with its live entries. It must contain `passed`, a record from an earlier opening.
+    /// Opens the log and returns it with its uncompacted entries. Fails if it lacks `passed`, a record seen earlier.
     pub(in crate::storage) fn open(
         folder: Box<dyn Folder>,
         directory_id: &str,

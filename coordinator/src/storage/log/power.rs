@@ -36,7 +36,6 @@ enum FileOperation {
     SyncNames,
 }
 
-/// All recorded file operations, and the resulting files if there is no power failure.
 #[derive(Default)]
 struct World {
     steps: Vec<FileOperation>,
@@ -219,7 +218,7 @@ fn after_power_failure(steps: &[FileOperation], draws: &mut Draws) -> Recorder {
     Recorder(Arc::new(Mutex::new(world)))
 }
 
-/// What a log holds.
+/// A log's contents: its state and its entries.
 type Held = (Situation, Vec<RaftEntry>);
 
 /// A typical sequence of records with their entries: appends, replaced tails, compactions and resets.

@@ -43,7 +43,7 @@ pub(super) struct Record<'a> {
     pub(super) end: usize,
 }
 
-/// Writes a record into the empty `buffer`: `fill` adds its content. Returns its link.
+/// Writes a record into the empty `buffer`; `fill` adds its content. Returns its sequence number and checksum.
 pub(super) fn write(
     buffer: &mut Vec<u8>,
     kind: Kind,

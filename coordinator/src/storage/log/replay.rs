@@ -1,4 +1,4 @@
-//! Replays the log's records in order. They have the semantics of batches, but refer to a snapshot by name.
+//! Replays the log's records in order. Each is applied like a `Batch`, but holds only its snapshot's name.
 
 use vt_coordinator_core::consensus::peer::LogStart;
 use vt_proto::wire::{LogPosition, LogRecord, RaftEntry, RaftHardState, SegmentHead, SnapshotName};

@@ -31,7 +31,7 @@ pub(super) struct Batch {
 /// The contents of a segment file.
 pub(super) struct Segment {
     pub(super) head: SegmentHead,
-    /// The link at the end of the previous segment.
+    /// The sequence number and checksum of the previous segment's last record.
     pub(super) before: Link,
     head_link: Link,
     head_end: usize,
@@ -93,13 +93,13 @@ impl Segment {
         Ok(segment)
     }
 
-    /// The last record's link, and the offset of the next record.
+    /// The last record's sequence number and checksum, and the offset of the next record.
     pub(super) fn end(&self) -> (Link, usize) {
         let last = self.batches.last();
         last.map_or((self.head_link, self.head_end), |b| (b.link, b.end))
     }
 
-    /// Whether `link` is in this segment, or directly before it.
+    /// Whether the record identified by `link` is in this segment, or directly before it.
     pub(super) fn passes(&self, link: Link) -> bool {
         self.before == link || self.head_link == link || self.batches.iter().any(|b| b.link == link)
     }

@@ -32,8 +32,8 @@ impl Tree {
         for prefix in [KEY_MEMBERS, KEY_HARD_STATE, KEY_START, KEY_SNAPSHOT, ENTRY] {
             for key in self.tree.scan_prefix(prefix).keys() {
                 let key = key?;
-                // The label's key "member" matches none of these prefixes. No key that must stay may begin with
-                // "start".
+                // Keys are removed by prefix, so no key that must stay may begin with one, such as "start". The
+                // identity's key "member" does not.
                 batch.remove(key);
             }
         }

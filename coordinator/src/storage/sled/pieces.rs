@@ -12,7 +12,7 @@ const NUMBER_BYTES: usize = 4;
 const CHECKSUM_BYTES: usize = 4;
 const LENGTH_BYTES: usize = 8;
 
-/// This module only detects damage; sled's own errors are passed on.
+/// A result whose error is either damage that this module detected, or an error passed on from sled.
 type SledResult<T> = Result<T, SledError>;
 
 /// Changes that are to be applied together.
@@ -66,7 +66,7 @@ pub(super) fn in_slices(key: &[u8], value: &[u8], bytes: usize) -> Vec<sled::Bat
     batches
 }
 
-/// The value under the key.
+/// Reassembles the value of `key` from its pieces. None if it is absent.
 pub(super) fn read(tree: &sled::Tree, key: &[u8]) -> SledResult<Option<Vec<u8>>> {
     let mut reader = PieceReader {
         pieces: tree.range(range(key)),

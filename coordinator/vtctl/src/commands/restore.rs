@@ -143,7 +143,7 @@ impl How {
                 .or(self.find.clone().map(Moment::Find))
                 .or(alone));
         };
-        // Vitess writes the flavor in front of a position.
+        // Vitess prefixes a GTID position with `MySQL56/`, so that prefix is accepted.
         let gtids = to.trim_start_matches("MySQL56/").parse::<GtidSet>();
         match (to, when::moment_us(to, Utc::now()), gtids) {
             ("latest", ..) => Ok(None),

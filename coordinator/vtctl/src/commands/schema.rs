@@ -194,7 +194,7 @@ impl Run<'_> {
                 .map_err(|it| Failure::new(Kind::Usage, method::unknown_setting(it)))?;
             return self.copy(&settings.attach(last)).await;
         }
-        // A file that will be refused as a whole is not run in parts.
+        // If the coordinators will refuse the file, it is submitted whole, so that no part of it runs.
         let is_valid = check_change(statements.iter().map(String::as_str), keyspace).is_ok();
         for (at, statement) in statements.iter().enumerate() {
             if *strategy == Strategy::Direct || !is_valid {
@@ -209,7 +209,7 @@ impl Run<'_> {
                 continue;
             }
             if plan.method != Method::Direct && !self.waiting.iter().all(|it| is_setting(it)) {
-                // The plan depends on what the earlier statements do.
+                // How this statement can run depends on the earlier statements, so those are run first.
                 if !self.submit().await? {
                     return Ok(());
                 }
@@ -285,7 +285,7 @@ impl Run<'_> {
             .record
             .switched
         {
-            // Waits for the verification, as the next statement could change the table so it cannot be compared.
+            // Waits until the copied rows are verified: the next statement could change the table and prevent that.
             workflow::verified(&mut self.client, self.global, &id).await?;
             output::note(&format!(
                 "{name} has been altered; for a day, `vtctl workflow back {name}` reverts that"

@@ -153,7 +153,7 @@ fn ranges(words: &[String]) -> Result<(String, Vec<String>), Failure> {
         let failure = Failure::new(Kind::Usage, "one move takes the shards of one keyspace");
         return Err(failure.next("run one `vtctl shard move` for each keyspace"));
     }
-    // Vitess calls the only shard 0.
+    // Vitess names the single shard of an unsharded keyspace `0`, which here is the range `-`.
     let ranges = ranges
         .into_iter()
         .map(|it| if it == "0" { "-" } else { it }.to_owned());

@@ -336,7 +336,7 @@ async fn finish(
     let is_repeated = matches!(before.phase, Phase::Cleaning | Phase::Finished)
         && before.record.switched == (action == Action::Complete);
     if !is_repeated || force && !before.is_finished() {
-        // The primaries would also wait for the verification, but waiting here keeps it possible to switch back.
+        // Waits here for the rows to be verified. The primaries would wait too, but switching back would be over.
         if !force {
             verified(client, global, &id).await?;
         }
@@ -345,7 +345,7 @@ async fn finish(
             && before.state == WorkflowState::Switched
             && action == Action::Complete
         {
-            // The new replica set may be taking its first backup.
+            // Completing a move may have to wait for the new replica set's first backup.
             wait(client, &id, global.timeout, |it| {
                 it.waits_for.is_none() || it.record.switch_wanted
             })

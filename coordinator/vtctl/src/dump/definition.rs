@@ -12,7 +12,7 @@ const LARGE_TYPES: &str =
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Definition {
-    /// ALTER TABLE counts as an index, because dumps use it to add keys. Rows come after tables.
+    /// The kind of object, which decides when it is created. ALTER TABLE counts as an index, as dumps add keys with it.
     pub thing: ObjectKind,
     pub name: String,
     /// The table of an index or a trigger. Otherwise the same as `name`.
@@ -157,7 +157,7 @@ impl<'a> Rewrite<'a> {
         self.made.columns.push(name);
     }
 
-    /// MariaDB writes defaults without the parentheses that MySQL needs.
+    /// Adds the parentheses that MySQL needs around a column's default expression; MariaDB writes none.
     fn column_default(&mut self, type_name: &str, default: Span) {
         let value = self.ddl.words().within(default);
         let is_clock = matches!(type_name, "timestamp" | "datetime")
@@ -181,7 +181,7 @@ impl<'a> Rewrite<'a> {
         }
     }
 
-    /// Expressions and the bodies of programs have them too.
+    /// Replaces MariaDB's collations by MySQL's nearest in all COLLATE clauses, also in expressions and programs.
     fn collations(&mut self) {
         let words = self.ddl.words();
         let clauses = words.positions().filter(|at| words.is(*at, "collate"));
@@ -244,7 +244,7 @@ impl<'a> Rewrite<'a> {
         if let Some((severity, why)) = self.obstacle {
             return Item::Remark(severity, format!("table {}: {why}", self.made.name));
         }
-        // Only the first statement of a text is parsed.
+        // A text with further statements may involve other tables, because only its first statement is parsed.
         self.made.involves_others |=
             self.made.thing <= ObjectKind::Index && statement.rest.is_some();
         let sql = self.ddl.words().sql;

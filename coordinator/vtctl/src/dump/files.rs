@@ -41,7 +41,7 @@ pub(super) enum Form {
         /// The uncompressed size that MySQL Shell recorded. Its first versions recorded none.
         bytes: Option<u64>,
     },
-    /// The file `metadata` of mydumper.
+    /// mydumper's `metadata` file, with the row count of each table.
     Counts(Vec<Count>),
 }
 

@@ -21,7 +21,7 @@ pub fn counts(text: &str) -> Vec<Count> {
             continue;
         };
         match (key.trim(), value.trim().parse::<u64>()) {
-            // The section has the name of the table's files, which differs for names with unusual characters.
+            // A section is named after the table's files, which differs from the table's name for unusual characters.
             ("real_table_name", _) => section = Some((database, value.trim())),
             ("rows", Ok(rows)) => counts.push(Count {
                 database: database.to_owned(),

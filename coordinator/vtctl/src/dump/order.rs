@@ -21,7 +21,7 @@ pub struct Order {
     pub names: BTreeSet<String>,
     /// Tables whose rows come before their CREATE TABLE.
     pub early: BTreeSet<String>,
-    /// Tables of the keyspace for which the dump has a TRUNCATE that is not run.
+    /// Existing tables of the keyspace whose TRUNCATE in the dump is skipped.
     pub(super) untruncated: BTreeSet<String>,
     created: BTreeSet<String>,
     altered: BTreeSet<String>,
@@ -45,7 +45,7 @@ impl Order {
         }
     }
 
-    /// A generated column for which these rows have values. MySQL refuses them; MariaDB ignores them, and its dumps have them.
+    /// A generated column that these rows give values for. MySQL refuses such values, but MariaDB's dumps have them.
     pub(super) fn generated_in(&self, rows: &Rows) -> Option<&String> {
         let table = self.special.get(&rows.table)?;
         let is_value = |text: &[u8]| !text.eq_ignore_ascii_case(b"default");
@@ -126,7 +126,7 @@ impl Order {
         if let Some(table) = step.names.intersection(&self.filled).next() {
             return Some(format!("{table} is emptied after rows were inserted"));
         }
-        // DELETE keeps the AUTO_INCREMENT counter.
+        // Only TRUNCATE matters from here on, because DELETE keeps the AUTO_INCREMENT counter.
         if DdlStatement::parse(&step.sql, &step.settings.options()).operation != Operation::Truncate
         {
             return None;

@@ -104,8 +104,8 @@ impl DumpPosition {
     }
 }
 
-/// Whether MySQL Shell marked the dump as inconsistent. It writes a position even if it could not block writes for its
-/// snapshot.
+/// Whether MySQL Shell marked the dump as inconsistent. It records a binary log position even if it could not block
+/// writes for its snapshot.
 fn is_inconsistent(notes: &str) -> bool {
     serde_json::from_str::<Value>(unmarked(notes))
         .is_ok_and(|it| it["gtidExecutedInconsistent"] == true || it["consistent"] == false)

@@ -115,7 +115,7 @@ fn read_mark(script: &mut Script<'_>, line: &[u8]) -> anyhow::Result<()> {
             !(script.has_distinct_rows && script.session.awaits_end),
             "{CUT_OFF}: another dump begins before its end"
         );
-        // Rows count as distinct only in a single file with no earlier dump in it. Otherwise keys may repeat.
+        // Rows are assumed to have unique keys only if the import is one file that holds one dump.
         script.has_distinct_rows |= script.dump.parts.len() == 1 && script.database.is_none();
     } else if line.starts_with(b"-- Host: ") {
         let named = database_in(&String::from_utf8_lossy(line));

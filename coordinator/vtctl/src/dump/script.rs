@@ -17,15 +17,15 @@ use super::{
     text::{code, names, quoted},
 };
 
-/// The most tokens of an INSERT up to its table name.
+/// The most tokens that an INSERT can have up to its table name.
 const HEAD_TOKENS: usize = 8;
 /// Functions that depend on neither tables nor session state. Rows that call any other force the dump to run in order.
 const PLAIN_FUNCTIONS: &str = "convert cast unhex from_base64 st_geomfromtext st_geomfromwkb uuid_to_bin now current_timestamp concat \
     conv str_to_date point json_object json_array";
-/// Session variables that do not affect plain rows, but do affect a dump that runs in order.
+/// Session variables that are ignored in a parallel import, but are set when a dump runs statement by statement.
 const FORWARDED: &str = "autocommit foreign_key_checks group_concat_max_len cte_max_recursion_depth \
     div_precision_increment lc_time_names block_encryption_mode default_week_format";
-/// Session variables that affect plain rows or tables, and so force the dump to run in order.
+/// Session variables that change inserted rows or created tables, and so force the dump to run statement by statement.
 const ORDERING: &str = "auto_increment_increment auto_increment_offset insert_id last_insert_id timestamp \
     explicit_defaults_for_timestamp default_collation_for_utf8mb4 sql_generate_invisible_primary_key";
 const SYSTEM_DATABASES: [&str; 4] = ["mysql", "sys", "information_schema", "performance_schema"];
@@ -36,7 +36,7 @@ pub struct Script<'a> {
     pub session: Session,
     /// The current database, from the file's name, its first comment or USE.
     pub database: Option<String>,
-    /// See `Part::has_order`.
+    /// Whether the order of this file's statements matters. False in a folder of mydumper or MySQL Shell.
     pub has_order: bool,
     /// The rows were read from tables, so REPLACE and INSERT IGNORE find no duplicates and act like INSERT.
     pub has_distinct_rows: bool,
@@ -93,7 +93,7 @@ impl Script<'_> {
             | Kind::ReleaseSavepoint { .. } => {
                 return Ok(self.of_session(Effect::Session, sql));
             }
-            // Both statements commit implicitly. The locks themselves are not needed.
+            // LOCK and UNLOCK TABLES are replaced by the COMMIT that they imply. The locks are not needed.
             Kind::LockTables | Kind::UnlockTables => {
                 return Ok(self.of_session(Effect::Session, b"COMMIT"));
             }
@@ -127,13 +127,13 @@ impl Script<'_> {
         Ok(Vec::new())
     }
 
-    /// A step that names no table, and so belongs to no database.
+    /// The item for a statement that only affects the session, such as COMMIT. Empty if statement order is irrelevant.
     fn of_session(&self, effect: Effect, sql: &[u8]) -> Vec<Item> {
         let step = || Item::Step(DumpStep::new(effect, &self.session.settings, sql));
         Vec::from_iter(self.has_order.then(step))
     }
 
-    /// Applies a SET to the session. Its user variables and the variables that affect rows become a step.
+    /// Tracks a SET. Its assignments to user variables, and to variables that affect rows, are kept to be run.
     fn set(
         &mut self,
         statement: &Statement,
@@ -361,7 +361,7 @@ impl Script<'_> {
     }
 }
 
-/// Stops at the first parenthesis, because a dump may have millions of short INSERTs.
+/// The first tokens of a statement, up to the first parenthesis. A dump may have millions of short INSERTs.
 fn head_tokens(sql: &[u8], options: &LexOptions) -> Vec<cursor::Item> {
     let mut items = Vec::with_capacity(HEAD_TOKENS);
     for item in Cursor::new(sql, 0, options).take(HEAD_TOKENS) {

@@ -30,7 +30,7 @@ enum Purpose {
     /// Tables come in any order, so foreign keys are not checked.
     #[default]
     Parallel,
-    /// Like `Parallel`. If the dump sets no sql_mode, an id of 0 and the old server's dates are also stored unchanged.
+    /// A parallel load of rows. If the dump sets no sql_mode, ids of 0 and the old server's dates are stored unchanged.
     Rows,
     /// The dump runs in order, and no settings are added.
     InOrder,
@@ -190,7 +190,7 @@ impl Session {
         self.awaits_commit |= self.lacks_autocommit;
     }
 
-    /// What is missing if the file ends here.
+    /// Why the file would be incomplete if it ended here. None if it would be complete.
     pub fn missing(&self) -> Option<&'static str> {
         if self.has_begun || self.awaits_commit {
             Some("no COMMIT ends its last transaction")
@@ -206,7 +206,7 @@ impl Session {
     /// Resolves the value of a SET. None for DEFAULT, and for the server's own default.
     fn value(&self, written: &str) -> Option<String> {
         let lower = written.to_lowercase();
-        // HeidiSQL restores its settings in this way.
+        // HeidiSQL restores its settings with `IFNULL(@saved, default)`.
         let fallback = lower
             .strip_prefix("ifnull(@")
             .and_then(|it| it.strip_suffix(')')?.split_once(','));

@@ -1,4 +1,4 @@
-//! A statement of a dump that is neither a definition nor a list of new rows. It is run only when the dump runs in order.
+//! A dump statement that is neither a definition nor a plain INSERT. It runs only in a statement-by-statement import.
 
 use std::collections::BTreeSet;
 
@@ -8,14 +8,14 @@ use super::Settings;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Effect {
-    /// BEGIN, COMMIT and most SET statements, which do not affect plain rows.
+    /// BEGIN, COMMIT and most SET statements, which do not affect the rows of plain INSERTs.
     Session,
     Drop(ObjectKind),
     /// TRUNCATE, and DELETE of all rows.
     Truncate,
-    /// REPLACE, INSERT IGNORE, INSERT ... SELECT and the like, into this table.
+    /// REPLACE, INSERT IGNORE, INSERT ... SELECT and similar statements. Holds the target table's name.
     Insert(String),
-    /// Anything else that may change rows.
+    /// Any other statement that may change rows.
     Change,
 }
 
@@ -29,7 +29,7 @@ pub struct DumpStep {
 }
 
 impl DumpStep {
-    /// A step that names no table.
+    /// Creates a dump step with an empty set of object names.
     pub(super) fn new(effect: Effect, settings: &Settings, sql: &[u8]) -> Self {
         Self {
             effect,

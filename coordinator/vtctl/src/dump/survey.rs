@@ -18,13 +18,13 @@ const OBSTACLES_MAX: usize = 20;
 pub struct Contents {
     pub rows: u64,
     pub bytes: u64,
-    /// The indexes of the dump's files that contain these rows.
+    /// The indexes of the dump's files that contain this table's rows.
     pub parts: BTreeSet<usize>,
 }
 
 #[derive(Debug, Default)]
 pub struct Survey {
-    /// The definitions, in the order in which they are created.
+    /// The dump's definitions of tables, views and other objects, in the order in which they are created.
     pub definitions: Vec<Definition>,
     pub contents: BTreeMap<String, Contents>,
     pub remarks: BTreeSet<Remark>,
@@ -79,8 +79,8 @@ impl Survey {
         Ok(survey)
     }
 
-    /// Checks the rows for tables that are in the keyspace already. `tables` has the visible columns and the AUTO_INCREMENT column
-    /// of each. Returns whether the dump must now run in order.
+    /// Checks whether rows for existing tables rely on generated ids, and returns true if the dump must therefore run
+    /// in order. `tables` has each table's visible columns and AUTO_INCREMENT column.
     pub fn check_ids(
         &mut self,
         dump: &Dump,
@@ -134,7 +134,7 @@ impl Survey {
         bytes
     }
 
-    /// Records one step of the dump, and returns the size in bytes of the rows that it inserts.
+    /// Records a statement that is not a definition or plain INSERT. Returns its size in bytes if it inserts rows.
     fn add_step(&mut self, step: DumpStep) -> u64 {
         match step.effect {
             Effect::Insert(table) => {

@@ -7,7 +7,7 @@ use serde::Deserialize;
 
 use super::{Rows, Settings, quoted};
 
-/// What a table's JSON file says under `options`.
+/// The `options` object of a table's JSON file in a MySQL Shell dump.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct Tabbed {

@@ -26,7 +26,7 @@ struct Unread {
     batch: Option<Batch>,
 }
 
-/// The tables that no reader has taken.
+/// The dump's tables that no parallel reader has started to load.
 pub struct Tables(Mutex<BTreeMap<String, Unread>>);
 
 impl Tables {
@@ -48,7 +48,7 @@ impl Tables {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Runs one reader, until no table is left for it or `send` returns false.
+    /// Reads unclaimed tables from the dump and passes their batches to `send`, until none is left or it returns false.
     pub fn read(&self, dump: &Dump, send: &mut dyn FnMut(Batch) -> bool) -> anyhow::Result<()> {
         let own = RefCell::new(BTreeMap::<String, Unread>::new());
         let mut wants = |table: &str| {

@@ -9,7 +9,7 @@ use vt_vschema::CompiledKeyspace;
 
 use crate::dump::{Definition, Severity, Survey};
 
-/// Even an empty table is refused, as all its rows would go to the first shard and could not be redistributed later.
+/// The error for a table missing from the vschema. Even an empty one is refused: its rows would all go to one shard.
 const NOT_IN_VSCHEMA: &str =
     "is not in the vschema: define how it is sharded with `vtctl vschema apply`";
 
@@ -45,7 +45,7 @@ pub(super) fn kept(what: &str) -> String {
     format!("{what} already exists and keeps its definition")
 }
 
-/// The remark for a statement that MySQL refused because something of that name exists.
+/// The message for a definition that MySQL refused because an object of that name already exists.
 pub(super) fn skipped(definition: &Definition, error: &anyhow::Error) -> String {
     match definition.thing {
         ObjectKind::Index => format!(

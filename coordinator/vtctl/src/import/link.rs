@@ -51,7 +51,7 @@ impl Link {
         Ok(link)
     }
 
-    /// Creates another session of the same user. It logs in on first use, and waits for a new keyspace to appear.
+    /// Creates a session of the same user in `keyspace`. It logs in on first use, and waits for a new keyspace.
     pub fn in_keyspace(&self, keyspace: &str) -> Self {
         Self {
             login: self.login.clone(),
@@ -141,7 +141,7 @@ impl Link {
         }
     }
 
-    /// Like `repeat`, with the default settings.
+    /// Runs a statement with the default session settings, and retries it after transient errors.
     pub async fn ask(&mut self, sql: &str) -> anyhow::Result<Vec<Row>> {
         self.repeat(&Settings::default(), sql.as_bytes()).await
     }

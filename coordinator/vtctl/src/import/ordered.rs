@@ -94,7 +94,7 @@ impl Import<'_> {
         session: &mut Link,
         definition: &Definition,
     ) -> anyhow::Result<()> {
-        // Skip a definition that a router would refuse: a remark already reports it.
+        // Skip a definition that a router would refuse: the import's report already lists it.
         if fit::refusal(definition, &self.dump.keyspace, self.vschema.as_ref()).is_some() {
             return Ok(());
         }

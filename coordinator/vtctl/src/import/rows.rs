@@ -40,7 +40,7 @@ struct Done {
 /// Loads the rows of some tables through one session.
 struct Loader {
     link: Link,
-    /// The rows that each table had at the start.
+    /// The row count of each table when this run of the import started.
     found: Arc<BTreeMap<String, u64>>,
     may_write: watch::Receiver<bool>,
     done: Arc<Done>,

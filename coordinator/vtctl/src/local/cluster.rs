@@ -16,17 +16,17 @@ use crate::{
 
 /// The settings file of a local cluster. Its presence marks a directory as managed by `vtctl local`.
 pub const SETTINGS_FILE: &str = "vtctl.toml";
-/// The limit follows from the port layout: each member gets 10 ports out of a block of 100.
+/// The maximum number of members of one kind: each takes 10 ports out of a block of 100.
 pub const MEMBERS_MAX: u16 = 9;
-/// The names of the replica sets after the first.
+/// The names of a local cluster's second, third and fourth replica sets.
 const FURTHER_SETS: [&str; 3] = ["second", "third", "fourth"];
 /// Two tablets are needed, because a replica must acknowledge each write.
 pub const TABLETS_MIN: u16 = 2;
-/// All ports lie within this distance above the base.
+/// All ports of a local cluster lie within this distance above its base port.
 pub const PORT_SPAN: u16 = 400;
 /// The uid of the first tablet. The others follow consecutively.
 const UID_FIRST: u32 = 100;
-/// The maximum length of a Unix socket path, minus the agent's longest socket name.
+/// The limit on a data directory's path length: the Unix socket path limit minus the longest socket file name.
 const DATA_PATH_LENGTH_MAX: usize = 107 - "/mysql.sock.lock".len();
 /// Everything listens on loopback only.
 pub const HOST: &str = "127.0.0.1";

@@ -13,7 +13,7 @@ use super::process::ProcessId;
 /// Names of the guard's files in the agent's data directory.
 const SOCKET_FILE: &str = "guard.sock";
 const STATE_FILE: &str = "guard.json";
-/// The guard answers from memory, so one that takes longer than this is hung.
+/// The timeout for a response from the guard. It answers from memory, so a slower guard is hung.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(3);
 /// The maximum size of a response from the guard.
 const ANSWER_BYTES_MAX: u64 = 64 << 10;

@@ -9,7 +9,7 @@ pub use crate::router_tls::RouterTls;
 
 /// The connect timeout. A running server answers within this time.
 const CONNECT_TIME_MAX: Duration = Duration::from_secs(10);
-/// How long to retry after "too many connections". Sessions left over from a failure have ended by then.
+/// How long to retry after "too many connections": long enough for sessions orphaned by a failure to end.
 const CROWDED_TIME_MAX: Duration = Duration::from_secs(30);
 const CROWDED_PAUSE: Duration = Duration::from_millis(200);
 /// MySQL's "too many connections" errors: for the whole server, and for one account.

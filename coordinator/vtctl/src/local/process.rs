@@ -50,7 +50,7 @@ impl ProcessId {
         })
     }
 
-    /// Whether that process still runs.
+    /// Whether the process with this pid, start time and boot id is still running.
     pub fn alive(&self) -> bool {
         ProcessId::of(self.pid).as_ref() == Some(self)
     }
@@ -101,7 +101,7 @@ impl ProcessId {
         super::files::write(path, 0o644, &text)
     }
 
-    /// The process that the file names, if it still runs.
+    /// Reads a pid file, and returns the process that it names if that is still running.
     pub fn load_alive(path: &Path) -> anyhow::Result<Option<Self>> {
         let text = match fs::read_to_string(path) {
             Ok(text) => text,
@@ -209,7 +209,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_mark_does_not_match_a_reused_pid_or_another_boot() {
+    fn a_process_id_does_not_match_a_reused_pid_or_another_boot() {
         let own = ProcessId::of(std::process::id().cast_signed()).unwrap();
         assert!(own.alive());
         let reused = ProcessId {

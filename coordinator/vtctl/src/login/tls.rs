@@ -54,7 +54,7 @@ impl RouterTlsArguments {
             _ => cluster_ca(global)?,
         };
         let beside = of_cluster.as_ref().map(|it| it.with_file_name(CA_FILE));
-        // A dangling symlink must cause an error, not turn verification off.
+        // Keep a CA file that is a dangling symlink, so that it causes an error instead of turning verification off.
         let beside = beside.filter(|it| it.symlink_metadata().is_ok());
         let chosen = named(self.router_ca.as_ref(), CA_ENV).or(beside);
         let must_verify = mode.map_or(chosen.is_some(), |it| it == Mode::Verify);

@@ -161,12 +161,12 @@ impl Authority {
         Ok((certificate.pem(), key.serialize_pem()))
     }
 
-    /// The CA's private key, as PEM.
+    /// The CA's certificate, as PEM.
     pub fn certificate(&self) -> &str {
         &self.certificate
     }
 
-    /// The CA's private key, as PEM.
+    /// Returns PEM-encoded text.
     pub fn key(&self) -> String {
         self.key.serialize_pem()
     }

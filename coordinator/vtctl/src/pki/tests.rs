@@ -92,7 +92,7 @@ fn certificates_stay_trusted_throughout_a_ca_replacement() {
     let (_dir, pki) = made();
     let agent = pki.issue(&request(Role::Agent, "a", &[])).unwrap();
     assert_eq!(kind(pki.finish()), 4);
-    // The holder of an old certificate now trusts both CAs, and is still trusted.
+    // After the CA rotation starts, the agent trusts both CAs, and its old certificate is still valid.
     pki.rotate_authority(&Authority::new().unwrap()).unwrap();
     assert_eq!(pki.authorities().unwrap().len(), 2);
     assert_eq!(kind(pki.rotate_authority(&Authority::new().unwrap())), 4);

@@ -152,7 +152,7 @@ fn a_corrupt_binary_log_gives_an_error_and_no_panic() {
 
 #[test]
 fn a_partial_json_update_is_reported_as_one_string() {
-    // Operation, path, and a value of type int16.
+    // Each JSON diff is an operation code and a path. The first also has a value of type int16.
     let steps: [&[u8]; 2] = [b"\x00\x03$.a\x03\x05\x07\x00", b"\x02\x03$.b"];
     let steps = steps.map(|it| JsonDiff::deserialize((), &mut ParseBuf(it)).unwrap());
     let value = BinlogValue::JsonDiff(steps.into());

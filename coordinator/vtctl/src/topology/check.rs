@@ -172,7 +172,7 @@ impl Checker<'_> {
         }
     }
 
-    /// Checks a field that must be set exactly if `needed`, and must name a promotable tablet of this replica set.
+    /// Checks that `alias` is set if and only if `needed`, and names a promotable tablet of the replica set.
     fn member(&mut self, path: &str, set: &str, alias: Option<&str>, needed: bool) {
         let Some(alias) = alias else {
             if needed {

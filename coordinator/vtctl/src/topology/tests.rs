@@ -5,7 +5,6 @@ use vt_proto::wire::{Record, RecordValue};
 
 use super::{check::check, *};
 
-/// A valid topology.
 const GOOD: &str = r#"
 format: vitrail-topology-1
 cluster_id: demo-1

@@ -8,7 +8,7 @@ use vt_proto::wire;
 use super::unless_empty;
 use crate::output::{duration_text, list, or_dash, table};
 
-/// The Raft group as one member sees it. That member is the leader, unless another was requested.
+/// The Raft group as one coordinator sees it: the leader, unless the operator asked for another member.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct Group {
     pub cluster_id: String,

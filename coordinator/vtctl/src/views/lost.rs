@@ -21,7 +21,7 @@ pub struct SavedTransactions {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Lost {
     pub kept: Vec<SavedTransactions>,
-    /// Tablets that have saved more entries than their reports list, and how many more.
+    /// Tablets whose reports omit some of their saved lost transactions, with the number of omitted entries.
     pub more: Vec<(String, u32)>,
     /// Tablets from which the leader has no report, so their lost transactions are unknown.
     pub unheard: Vec<String>,

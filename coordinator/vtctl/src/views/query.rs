@@ -111,7 +111,7 @@ impl Query {
     }
 }
 
-/// Formats one line per statement. Multi-shard statements also appear in a second table, as one would be too wide.
+/// Formats one line per statement. Shard statistics go in a second table, as a single one would be too wide.
 pub fn summary(queries: &[Query]) -> String {
     let row = |query: &Query| {
         [

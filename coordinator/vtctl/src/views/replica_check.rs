@@ -32,7 +32,7 @@ pub struct ReplicaCheck {
 }
 
 impl ReplicaCheck {
-    /// Returns `None` for the primary, unless its check found differences before it was promoted.
+    /// Converts a tablet's check result. `None` for the primary, unless differences were found before its promotion.
     pub fn of(tablet: TabletCheck) -> Option<Self> {
         let has_answered = tablet.check.is_some();
         let check = tablet.check.unwrap_or_default();

@@ -15,7 +15,7 @@ pub struct ReplicaSet {
     pub name: String,
     pub epoch: u64,
     pub phase: &'static str,
-    /// The candidate for primary, the reason why the previous primary was revoked, or the acker being removed.
+    /// By phase: the candidate primary, why the old primary is replaced, or the semi-sync replica being removed.
     pub phase_detail: Option<String>,
     pub primary: Option<String>,
     pub serving: bool,
@@ -24,7 +24,7 @@ pub struct ReplicaSet {
     pub durability: String,
     /// The number of semi-sync acknowledgements that each write needs.
     pub acks: u32,
-    /// A higher number of acknowledgements that has been requested.
+    /// A higher number of semi-sync acknowledgements per write, requested but not yet in effect.
     pub raising: Option<u32>,
     pub ackers: Vec<String>,
     pub start_gtid: String,
@@ -137,7 +137,7 @@ fn phase(phase: Option<wire::Phase>) -> (&'static str, Option<String>) {
     }
 }
 
-/// Describes the acker that is being removed, and the tablets that the primary has locked out.
+/// Describes the semi-sync replica being removed, and the tablets whose connections the primary refuses.
 fn absent(set: &wire::ReplicaSet) -> Option<String> {
     let mut words = Vec::new();
     let leaving = set.leaving.as_ref();
@@ -207,7 +207,7 @@ fn durability(set: &wire::ReplicaSet) -> String {
 }
 
 impl ReplicaSet {
-    /// Says what is missing until the primary serves and all other tablets replicate; `None` if nothing is.
+    /// Says what is still missing for the primary to serve and all other tablets to replicate; `None` if ready.
     pub fn missing(&self, tablets: usize) -> Option<String> {
         let Some(primary) = &self.primary else {
             // A replica set following an external server counts as ready: it has no primary until an operator opens it.

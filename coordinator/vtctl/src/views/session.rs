@@ -7,7 +7,7 @@ use serde::Serialize;
 use super::query::time;
 use crate::output::table;
 
-/// The maximum number of characters of a statement in a table. The JSON output has all that the router returns.
+/// The maximum number of characters of a statement in the text table. The JSON output is not shortened.
 const TEXT_CHARS_MAX: usize = 60;
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]

@@ -87,7 +87,7 @@ pub fn below<'a>(text: String, findings: impl IntoIterator<Item = &'a Finding>) 
     }
 }
 
-/// Findings about the whole cluster are in no replica set.
+/// Whether the finding concerns this replica set. Findings about the whole cluster match no replica set.
 pub fn is_in(finding: &Finding, set: &str) -> bool {
     !finding.replica_set.is_empty() && finding.replica_set == set
 }

@@ -17,7 +17,7 @@ pub struct Tablet {
     pub kind: &'static str,
     pub role: String,
     pub acker: bool,
-    /// Whether the tablet is drained for maintenance of its host.
+    /// Whether the tablet is drained: kept from being primary, because its host is due for maintenance.
     pub drained: bool,
     pub mysql: Option<String>,
     pub router: Option<String>,
@@ -57,7 +57,7 @@ pub struct Report {
     pub disk_probe: Option<DiskProbe>,
     /// The lost transactions saved on this host. `vtctl lost list` shows them with their location.
     pub lost: Vec<wire::LostTransactions>,
-    /// The number of further entries that did not fit in `lost`.
+    /// The number of saved sets of lost transactions that did not fit in the report's `lost` list.
     pub lost_left_out: u32,
     pub boot_id: String,
 }
@@ -318,7 +318,7 @@ impl Tablet {
         }
     }
 
-    /// Describes why writes fail, if the tablet is an open primary.
+    /// Describes why the agent's test writes fail, if the tablet is a primary that should accept writes.
     fn write_trouble(&self) -> Option<String> {
         let probe = self.report.as_ref()?.write_probe.as_ref()?;
         Some(format!(

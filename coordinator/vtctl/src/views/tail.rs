@@ -10,7 +10,7 @@ const VALUE_LENGTH_MAX: usize = 200;
 #[derive(Clone, Debug, PartialEq)]
 pub struct Row(pub Vec<(String, Value)>);
 
-/// A named column is also written under its number, because existing scripts expect logs without column names.
+/// Writes each named column under its number (`@1`) too, for existing scripts that expect only numbers.
 impl Serialize for Row {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let mut entries = self.0.clone();

@@ -29,7 +29,7 @@ enum Question {
     #[default]
     None,
     Filter,
-    /// Prompts for a session's number. Holds the digits typed so far.
+    /// Prompts for the number of the session to kill. Holds the digits typed so far.
     Which(String),
     Sure(Box<BusySession>),
 }

@@ -48,7 +48,7 @@ const PHASES: [(EvidenceName, &str, &str); 6] = [
         "drain",
         "until the new primary had applied its relay log",
     ),
-    // Older versions recorded promise and drain as one phase.
+    // Older versions timed two failover phases as one: detaching the replicas, and applying the relay log.
     (
         EvidenceName::RevokingMs,
         "revoke",
@@ -60,7 +60,7 @@ const PHASES: [(EvidenceName, &str, &str); 6] = [
         "until the first write of the new epoch was acknowledged",
     ),
 ];
-/// Evidence that is shown in other parts of the explanation.
+/// Event evidence that `vtctl why` prints elsewhere, and so leaves out of its list of observations.
 const TOLD_ELSEWHERE: [EvidenceName; 5] = [
     EvidenceName::Step,
     EvidenceName::Trigger,
@@ -90,7 +90,7 @@ pub struct Change {
     /// "first primary", "failover", "switchover" or "restored".
     pub kind: &'static str,
     pub outcome: ChangeOutcome,
-    /// The epoch that the change begins or, if it was rolled back, the epoch in which it was attempted.
+    /// The epoch (number of the primary's term) that the change begins or, if rolled back, was attempted in.
     pub epoch: Option<u64>,
     pub from: Option<String>,
     pub to: Option<String>,
@@ -102,7 +102,7 @@ pub struct Change {
     pub total_ms: u64,
     pub decided: Vec<TimedEvent>,
     pub later: Vec<TimedEvent>,
-    /// The number of later events that are not shown.
+    /// The number of audit events after the change of primary that are not shown.
     pub later_left_out: usize,
 }
 
@@ -111,7 +111,7 @@ pub struct Change {
 pub enum ChangeOutcome {
     Open,
     TakenBack,
-    /// Another change began before this one was over.
+    /// Another change of primary began before this one had finished.
     Overtaken,
     UnderWay,
 }
@@ -127,7 +127,7 @@ pub struct Phase {
 pub struct TimedEvent {
     pub sequence: u64,
     pub time: String,
-    /// The time since the first decision of the change.
+    /// The time from the first decision of the change of primary to this event.
     pub after_ms: u64,
     pub kind: String,
     pub message: String,
@@ -175,7 +175,7 @@ pub fn explain(
     }
 }
 
-/// The change that began `epoch`, or else the last change that was attempted in it.
+/// Finds the change of primary that began `epoch`, or else the last one that was attempted during that epoch.
 fn begun<'a, 'b>(stories: &'b [ChangeEvents<'a>], epoch: u64) -> Option<&'b ChangeEvents<'a>> {
     let of_epoch = || stories.iter().rev().filter(|it| it.epoch() == Some(epoch));
     let taken_back = |it: &&ChangeEvents<'_>| it.outcome() == ChangeOutcome::TakenBack;
@@ -189,7 +189,7 @@ fn stories(events: &[wire::EventView]) -> Vec<ChangeEvents<'_>> {
     let mut is_under_way = false;
     for event in events {
         let kind = kind(event);
-        // If a tablet has promised a higher epoch, the same revocation continues in a higher epoch.
+        // A `FailoverRaise` event during a failover only raises its epoch, and does not start a new change of primary.
         let goes_on = is_under_way && kind == EventKind::FailoverRaise;
         if BEGINNINGS.iter().any(|first| kind == *first) && !goes_on {
             if let Some(last) = stories.last_mut() {
@@ -230,14 +230,14 @@ impl ChangeEvents<'_> {
         }
     }
 
-    /// The value of this evidence in the last event that has it.
+    /// The value of the named evidence in the last event of this change of primary that has it.
     fn said(&self, name: EvidenceName) -> Option<&str> {
         let mut newest = self.events.iter().rev();
         newest.find_map(|event| said(event, name))
     }
 
-    /// The value of this evidence in the first event that has it. In the opening event, the "previous" primary is
-    /// already the new one.
+    /// The value of the named evidence in the first event that has it. Needed for the previous primary, because the
+    /// final event already gives the new primary under that name.
     fn said_first(&self, name: EvidenceName) -> Option<&str> {
         self.events.iter().find_map(|event| said(event, name))
     }
@@ -343,7 +343,7 @@ fn step(event: &wire::EventView, began_ms: u64) -> TimedEvent {
     }
 }
 
-/// Explains why a change is not recorded, or only its end is.
+/// Explains why the audit log lacks a change of primary, or has only its last events.
 fn note(set: &ReplicaSet, epoch: Option<u64>, oldest: u64, has_end: bool) -> String {
     let forgotten = format!("the audit log only keeps events from number {oldest} on");
     if has_end {

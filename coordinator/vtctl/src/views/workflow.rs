@@ -24,11 +24,11 @@ pub struct Workflow {
     pub remaining_ms: Option<u64>,
     pub lag_ms: u64,
     pub waits_for: Option<String>,
-    /// How long the last switch kept the tables locked.
+    /// How long the workflow's last cut-over (switch) kept the tables locked.
     pub locked_ms: Option<u64>,
-    /// The last requested comparison has found the tables equal.
+    /// Whether the last requested comparison found the workflow's source and target tables equal.
     pub compared: bool,
-    /// The state of the verification of the last switch.
+    /// The state of the check that follows the workflow's last cut-over (switch).
     #[serde(serialize_with = "as_optional_word")]
     pub verification: Verification,
     #[serde(skip)]
@@ -189,7 +189,7 @@ impl Workflow {
         self.phase == Phase::Finished
     }
 
-    /// It can switch at once.
+    /// Whether the workflow can cut over to its new tables immediately.
     pub fn is_ready(&self) -> bool {
         self.state == WorkflowState::Ready
     }

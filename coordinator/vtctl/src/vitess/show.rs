@@ -177,7 +177,7 @@ fn range(text: &str) -> Result<KeyRange, Failure> {
     })
 }
 
-/// Whether a shard overlaps `wanted`. One that a split has yet to create will be on the tablets of those it replaces.
+/// Whether a shard's range overlaps `wanted`. A shard not yet created by a split thus matches those it will replace.
 fn meets(shard: &Shard, wanted: &KeyRange) -> bool {
     let (from, to) = wanted.bounds();
     range(&shard.range).is_ok_and(|it| it.meets(from, to))

@@ -25,7 +25,7 @@ use vt_proto::wire::FILE_DESCRIPTOR_SET;
 
 use crate::samples::{Encoder, Sample};
 
-/// Returns its address. It runs until the test ends.
+/// Starts the fake coordinator, which runs until the test ends, and returns its address.
 pub async fn start(sample: Sample) -> anyhow::Result<String> {
     let listener = TcpListener::bind("127.0.0.1:0").await?;
     let address = listener.local_addr()?.to_string();
@@ -68,7 +68,7 @@ impl UnaryService<()> for Answer {
     }
 }
 
-/// Skips requests, and sends answers that are already encoded.
+/// A gRPC codec that ignores the contents of requests, and sends responses that are already encoded.
 struct RawCodec;
 
 impl Codec for RawCodec {

@@ -6,17 +6,17 @@ use prost_types::{
     field_descriptor_proto::{Label, Type},
 };
 
-/// One for each value of the longest enum, and one with large numbers.
+/// The number of variants of a filled sample: one for each value of the longest enum, and one with large numbers.
 const VARIANTS: usize = 9;
 
 /// What a sample contains. A list of messages always has an element, so that the element's keys are printed.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Sample {
-    /// Every field is set: a text to its name, a number to its tag. The variant chooses flags, enums and oneofs.
+    /// Every field is set: strings to the field's name, numbers to its tag. The index picks bools, enums and oneofs.
     Filled(usize),
     /// Nested messages are present, but nothing else is set.
     EmptyValues,
-    /// Nested messages are missing too.
+    /// No field is set, and nested messages are absent too.
     EmptyMessages,
 }
 
@@ -49,7 +49,7 @@ impl Encoder {
         self.message(method.output_type())
     }
 
-    /// None for the entry of a map, which stays empty.
+    /// Finds a message type's descriptor. Returns `None` for a map's entry type, so maps stay empty.
     fn descriptor(&self, name: &str) -> Option<&DescriptorProto> {
         let mut all = self.descriptors.file.iter().flat_map(|it| &it.message_type);
         all.find(|it| it.name() == short(name))
@@ -87,13 +87,13 @@ impl Encoder {
             }
             Sample::Filled(_) => true,
             Sample::EmptyValues => !is_in_oneof,
-            // Without it, `vtctl replica-set check` waits ten seconds for the agent.
+            // Always include the `RowCheck`: without one, `vtctl replica-set check` waits ten seconds for the agent.
             Sample::EmptyMessages if short(field.type_name()) == "RowCheck" => true,
             Sample::EmptyMessages => field.label() == Label::Repeated,
         }
     }
 
-    /// One record of each kind.
+    /// Encodes one sample topology record of each kind.
     fn records(&self) -> Vec<Vec<u8>> {
         let kinds = self
             .descriptor("RecordValue")
@@ -122,7 +122,7 @@ impl Encoder {
             Type::String | Type::Bytes => {
                 let text = match (message.name(), field.name()) {
                     (_, "address") => self.address.as_str(),
-                    // `vtctl why` explains nothing without such an event.
+                    // Use a real event kind: `vtctl why` explains nothing without an event that starts a failover.
                     ("AuditEvent", "kind") => "failover.revoke",
                     (_, name) => name,
                 };
@@ -130,7 +130,7 @@ impl Encoder {
             }
             Type::Double => double::encode(tag, &(f64::from(tag) + 0.5), out),
             Type::Bool => {
-                // Each flag is true in some variants, and no two flags are true in the same ones.
+                // Derive booleans from the field's tag, so that each is true in a different set of sample variants.
                 let is_true = (tag >> (variant % 4)) as usize % 2 == variant / 4 % 2;
                 uint64::encode(tag, &is_true.into(), out);
             }
@@ -141,7 +141,7 @@ impl Encoder {
                 let number = values[variant % values.len()].number();
                 uint64::encode(tag, &number.unsigned_abs().into(), out);
             }
-            // Large numbers in one variant, because an old report is shown differently.
+            // The last variant has large numbers, because vtctl prints a report with a high age differently.
             _ if variant == VARIANTS - 1 => uint64::encode(tag, &(u64::from(tag) * 1_000), out),
             _ => uint64::encode(tag, &tag.into(), out),
         }

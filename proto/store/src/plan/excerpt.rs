@@ -1,4 +1,4 @@
-//! Reads the archive around the end of a plan, for restores that have to agree with those of other replica sets.
+//! Reads the binary log archive around a restore's end point, for restores that must agree across replica sets.
 
 use futures_util::{StreamExt, TryStreamExt, stream};
 use vt_proto::gtid::GtidSet;
@@ -21,9 +21,9 @@ const SEGMENTS_AT_ONCE: usize = 4;
 pub struct Excerpt {
     /// The time of the newest transaction in the whole archive.
     pub archived_until_us: u64,
-    /// Transactions that may lie between the two times, and that the archive lacks.
+    /// Transactions that may lie in the excerpt's time range, and that the archive lacks.
     pub missing: GtidSet,
-    /// Each segment with its index in `counted`.
+    /// Each segment's name, with the index in `counted` of the GTIDs of its stream that survived failovers.
     names: Vec<(String, usize)>,
     counted: Vec<GtidSet>,
 }

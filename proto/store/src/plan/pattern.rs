@@ -34,7 +34,7 @@ impl Pattern {
     /// Parses a search text. Returns `None` if it contains no word.
     pub fn new(text: &str) -> Option<Self> {
         let mut wanted = canonical(text);
-        // MySQL logs DROP TABLE without CASCADE and RESTRICT. The first word after TABLE is a name in any case.
+        // Drop a final CASCADE or RESTRICT, which MySQL does not log, unless it is the first word after TABLE (a name).
         let drops = wanted.len() > 3
             && wanted[0].text == "drop"
             && matches!(wanted[1].text.as_str(), "table" | "view");
@@ -82,7 +82,7 @@ pub(super) fn keyspace_of(schema: &str) -> &str {
 
 fn is_same(wanted: &Word, logged: &Word, transaction: &Transaction) -> bool {
     let names = |wanted: &str, logged: &str| wanted == logged || wanted == keyspace_of(logged);
-    // Only a schema has a shard's suffix, as in DROP DATABASE. The table `orders$old` is not `orders`.
+    // Ignore a `$` shard suffix only in schema names, as in DROP DATABASE. The table `orders$old` is not `orders`.
     let is_schema = || {
         logged.schema.is_none()
             && schemas_of(transaction).any(|it| it.to_lowercase() == logged.text)
@@ -91,7 +91,7 @@ fn is_same(wanted: &Word, logged: &Word, transaction: &Transaction) -> bool {
         && match (&wanted.schema, &logged.schema) {
             (None, _) => true,
             (Some(wanted), Some(logged)) => names(wanted, logged),
-            // The logged statement does not name the session's default database.
+            // The logged name has no schema, so compare the wanted schema with those that the transaction changed.
             (Some(wanted), None) => {
                 schemas_of(transaction).any(|schema| names(wanted, &schema.to_lowercase()))
             }

@@ -28,9 +28,9 @@ const SHARDS_APART_US: u64 = 600_000_000;
 struct Parts<'a> {
     /// The schemas being restored; empty for a whole server.
     schemas: &'a [String],
-    /// The schemas of the copies found so far. They all belong to one keyspace.
+    /// The shard schemas in which the statement has been found so far. They all belong to one keyspace.
     seen: BTreeSet<String>,
-    /// The GTIDs seen so far. Overlapping streams can contain a transaction twice.
+    /// The GTIDs of the matches so far. The archive can hold a transaction twice, if two archivers overlapped.
     gtids: GtidSet,
     earliest: Option<Transaction>,
 }
@@ -128,7 +128,7 @@ impl Store {
 mod tests {
     use super::*;
 
-    /// The second at which the restore stops, and how many matches were needed to know it.
+    /// Takes matches as (schema, second). Returns the second at which a restore stops, and how many matches it read.
     fn first_part(found: &[(&str, u64)], schemas: &[&str]) -> (Option<u64>, usize) {
         let schemas = Vec::from_iter(schemas.iter().map(|it| it.to_string()));
         let mut parts = Parts {

@@ -251,7 +251,7 @@ fn a_backup_that_expires_during_a_check_is_not_reported_as_broken() {
     let mut runtime = tokio::runtime::Builder::new_current_thread();
     let runtime = runtime.enable_all().max_blocking_threads(1).build();
     runtime.unwrap().block_on(async {
-        // Each round pauses the check one read later, until the check finishes before the pause.
+        // Each iteration pauses the store check one read later, until the check finishes before the pause.
         for reads in 0.. {
             let bed = Testbed::new().await;
             for second in 1..=3 {
@@ -295,7 +295,7 @@ async fn a_backup_is_usable_without_its_list_of_packs() {
         backup.pack_list_name().unwrap(),
         bed.store.map(&backup).await.unwrap().packs,
     );
-    // Earlier versions wrote no list.
+    // The list of packs may be intact, corrupt or, as in backups of earlier versions, missing.
     for fault in ["none", "flipped", "missing"] {
         match fault {
             "flipped" => bed.damage(&list, |bytes| bytes[30] ^= 1),

@@ -5,7 +5,7 @@ use futures_util::FutureExt;
 use super::*;
 
 #[tokio::test]
-async fn requests_that_nobody_polls_do_not_block_the_store() {
+async fn requests_that_are_no_longer_polled_do_not_block_the_store() {
     let bed = Testbed::new().await;
     let name = bed.archive(1, "", "A", 1..=10).await.remove(0);
     let mut idle = Vec::from_iter((0..200).map(|_| Box::pin(bed.store.segment(name.clone()))));

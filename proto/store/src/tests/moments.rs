@@ -301,7 +301,7 @@ async fn a_restore_into_the_third_of_six_epochs_has_only_the_kept_transactions()
     let bed = Testbed::new().await;
     bed.back_up(1, "A:1", &[]).await;
     for epoch in 1..=6 {
-        // Each epoch archives ten transactions that are kept, and three of another server that are not.
+        // Each epoch archives ten transactions that survive the failover, and three of another server that do not.
         let (before, kept) = (
             format!("A:1-{}", epoch * 10 - 9),
             format!("A:1-{}", epoch * 10 + 1),
@@ -320,7 +320,7 @@ async fn a_restore_into_the_third_of_six_epochs_has_only_the_kept_transactions()
 }
 
 #[tokio::test]
-async fn a_moment_whose_backup_was_deleted_needs_an_older_one() {
+async fn a_restore_uses_an_older_backup_if_the_nearest_was_deleted_and_fails_if_none_is_left() {
     let bed = Testbed::new().await;
     for second in [5, 20, 40] {
         bed.back_up(second, &format!("A:1-{second}"), &[]).await;
@@ -358,7 +358,7 @@ async fn a_statement_search_reads_only_as_far_back_as_needed() {
     bed.damage(&names[2], |bytes| bytes[30] ^= 1);
     let (store, prefix) = (&bed.store, &bed.prefix);
     let shards = ["shop$_80".to_owned(), "shop$80_".to_owned()];
-    // The only shard has the statement, or one of two does and the search for the other covers the prior ten minutes.
+    // Cases: one shard to search; two, so the search goes ten minutes further back for the second; any schema.
     for (schemas, number) in [(&shards[..1], 45), (&shards[..], 690), (&shards[..0], 690)] {
         let text = format!("DROP TABLE t{number}");
         let found = store.find_statement(prefix, &text, schemas, Duration::MAX);

@@ -201,7 +201,7 @@ async fn s3_errors_are_retried_and_explained() {
     }
 }
 
-/// AWS requires a checksum if the bucket has Object Lock with a default retention.
+/// AWS requires a checksum on each PUT if the bucket has Object Lock with a default retention.
 #[tokio::test]
 async fn a_put_carries_a_checksum() {
     let folder = tempfile::tempdir().unwrap();
@@ -209,7 +209,7 @@ async fn a_put_carries_a_checksum() {
     let config = config(&folder, listener.local_addr().unwrap().port(), "writer");
     let server = std::thread::spawn(move || {
         let (mut stream, _) = listener.accept().unwrap();
-        // The body is one line.
+        // Read the request's lines up to its body, which is the single line "body".
         let request: Vec<String> = BufReader::new(&stream)
             .lines()
             .map(|line| line.unwrap())

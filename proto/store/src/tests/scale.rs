@@ -8,7 +8,7 @@ use std::{env, path::Path, process::Command};
 
 use super::*;
 
-/// The number of streams that a busy replica set fills per day, with 5,000 segments each.
+/// How many archive streams (sequences of 5,000 binary log segments) a busy replica set fills per day.
 const STREAMS_PER_DAY: u64 = 17;
 const PACK_BYTES: u64 = 16 << 20;
 const PACK_SLOTS: u32 = 1024;
@@ -71,7 +71,7 @@ fn write_stream(bed: &Testbed, behind: u64, length: u64) -> Vec<String> {
     names
 }
 
-/// Generates a store with daily backups. Packs are sparse files, and in the newest map every other page begins a run.
+/// Generates a store with daily backups. Packs are sparse files, and the newest page map is highly fragmented.
 async fn generate(gigabytes: u64, days: u64) -> Testbed {
     let bed = Testbed::new().await;
     let mut packs = Vec::new();
@@ -134,7 +134,7 @@ async fn lead(folder: &Path) -> u64 {
         assert!(!store.backups(&prefix).await.unwrap().is_empty());
         assert_eq!(store.coverage(&prefix).await.unwrap(), first);
     }
-    // The first day has expired.
+    // Collect garbage as if the first day's binary log had left the recovery window.
     let day = STREAMS_PER_DAY * stream_length();
     let order = Collect {
         now_ms: 0,
@@ -189,7 +189,7 @@ fn the_leaders_requests_and_memory_stay_bounded_for_a_large_store() {
         (requests, kib)
     });
     assert!(large.0 <= small.0 * 6 / 5, "{small:?} {large:?}");
-    // The leader keeps only the pack names and a summary of each stream in memory, nothing per page, run or segment.
+    // The leader's memory may grow with the number of packs and archive streams, but not of pages or segments.
     let allowed_kib = 6 * 1024 + pack_count(1000) / 2;
     assert!(large.1 <= small.1 + allowed_kib, "{small:?} {large:?}");
 }
@@ -208,7 +208,7 @@ async fn the_catalog_cache_notices_losses_late_uploads_and_garbage_collection() 
     let lost = bed.path(&streams[7][2]);
     let saved = fs::read(&lost).unwrap();
     fs::remove_file(&lost).unwrap();
-    // There are nine older streams, and each poll lists three of them.
+    // A lost segment is noticed within three polls: each poll lists three of the nine older archive streams.
     for _ in 0..2 {
         leader.coverage(&bed.prefix).await.unwrap();
     }
@@ -248,7 +248,7 @@ async fn the_catalog_cache_stops_reporting_a_repaired_problem() {
         Progress::default(),
     );
     leader.coverage(&bed.prefix).await.unwrap();
-    // Losing the oldest segment leaves no gap, and its stream is not next in the rotation when the check runs.
+    // Damage the oldest segment: that leaves no gap, and the cache is not due to list its stream again at the check.
     let first = &streams[0][0];
     bed.damage(first, |bytes| bytes.push(0));
     leader.forget_stream_of(&bed.prefix, first);
@@ -259,7 +259,7 @@ async fn the_catalog_cache_stops_reporting_a_repaired_problem() {
 }
 
 #[tokio::test]
-async fn an_index_costs_one_request_unless_it_is_long() {
+async fn reading_a_segment_index_takes_one_request_unless_the_index_is_long() {
     let bed = Testbed::new().await;
     let position = set("");
     let mut writer = bed.store.segment_writer(&bed.prefix, 1, &position).unwrap();

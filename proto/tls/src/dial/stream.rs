@@ -21,7 +21,7 @@ pub(crate) struct Stream {
     pub(crate) tls: TlsStream<TcpStream>,
     /// The id of the coordinator's certificate.
     pub(super) id: Arc<str>,
-    /// Completes when the certificate is revoked; `None` after that.
+    /// Completes when the coordinator's certificate is revoked, and is then set to `None`.
     revocation: Option<Pin<Box<dyn Future<Output = ()> + Send>>>,
 }
 

@@ -70,7 +70,7 @@ impl Connection {
         &self.peer
     }
 
-    /// Whether the connection must be closed. If not, the waiting task is woken once it must.
+    /// Whether the connection must close because the peer's certificate is invalid. If not, registers for a wake-up.
     fn poll_ended(&mut self, cx: &mut Context<'_>) -> bool {
         let ended = self.ended.as_mut();
         let over = ended.is_some_and(|ended| ended.as_mut().poll(cx).is_ready());

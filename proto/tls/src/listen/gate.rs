@@ -34,8 +34,8 @@ pub struct Limits {
 impl Default for Limits {
     fn default() -> Self {
         Self {
-            // Two for each of 10,000 agents, one for each of 10,000 routers, and some spare, within the systemd unit's
-            // file limit.
+            // Two connections for each of 10,000 agents, one for each of 10,000 routers, and some spare. This is within
+            // the systemd unit's limit on open files.
             connections: 32_768,
             // A host runs only a few agents, but hundreds of programs may share one address behind NAT.
             connections_per_address: 1_024,

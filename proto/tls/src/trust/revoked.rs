@@ -44,7 +44,7 @@ impl Revoked {
 
     /// Waits until the revocation list has been set.
     pub async fn known(&self) {
-        // The sender lives as long as `self`.
+        // The wait cannot fail, because the channel's sender lives as long as `self`.
         drop(self.0.subscribe().wait_for(Option::is_some).await);
     }
 

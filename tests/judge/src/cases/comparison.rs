@@ -33,7 +33,7 @@ pub struct CaseComparison {
     rules: Rules,
     /// Routing rules from reference tables to their source tables, because the unsharded server has only the sources.
     sources: Rules,
-    /// Each table with all the columns that any case unambiguously uses.
+    /// Each test table, with every column that any test case unambiguously uses in it.
     widest: BTreeMap<Name, Table>,
     /// The tables that currently exist, and whether they have rows.
     made: BTreeMap<Name, (Table, bool)>,
@@ -43,7 +43,7 @@ pub struct CaseComparison {
 
 impl CaseComparison {
     pub async fn open(server: &Server, vschema: &Path, sets: usize) -> Result<Self> {
-        // Two types exist in tests of Vitess alone.
+        // Replace two vindex types that exist only in Vitess' own tests.
         let text = read(vschema)?
             .replace("hash_test", "hash")
             .replace("lookup_cost", "lookup");
@@ -180,11 +180,11 @@ impl CaseComparison {
             let expected = run(&mut self.whole, plain.as_bytes()).await?;
             self.whole.query_drop("DO RELEASE_ALL_LOCKS()").await?;
             match expected.code() {
-                // Columns added for other cases can make this one ambiguous or invalid, so retry with only its own.
+                // Columns added for other test cases can make this statement invalid, so retry without them.
                 Some(1052 | 1054 | 1060 | 1136 | 1222 | 1241) if tables != exact => {
                     tables.clone_from(&exact)
                 }
-                // Retry without rows: ours caused a duplicate key, a multi-row subquery, bad JSON or endless recursion.
+                // Retry without rows: they caused a duplicate key, multi-row subquery, bad JSON or endless recursion.
                 Some(1062 | 1242 | 3024 | 3146 | 3636) if has_rows => has_rows = false,
                 _ => {
                     let found = self

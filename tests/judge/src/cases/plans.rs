@@ -10,7 +10,7 @@ use super::rows::{Maker, value};
 use super::tables::Table;
 use crate::world::{TestKeyspace, World};
 
-/// Whether the plan's single operator reaches these schemas. `None` if it has several, or names its shards another way.
+/// Whether Vitess' one-step plan reaches the schemas in `ours`. `None` if it has more steps or its shards are unclear.
 pub fn is_same(
     plan: &Json,
     ours: &BTreeSet<String>,

@@ -68,7 +68,7 @@ impl<'a> Maker<'a> {
             .flat_map(|it| &it.vindexes)
             .enumerate();
         let at = match vindexes.find(|(_, it)| it.columns.iter().any(|it| it == column)) {
-            // Use NULL, because a second functional vindex would map the row to a different shard.
+            // Use NULL for a secondary functional vindex, because a value would map the row to another shard.
             Some((1.., vindex)) if vindex.vindex.function().is_some() => return "NULL",
             Some(_) => row,
             None => (row + index / 3) % 5,

@@ -158,7 +158,7 @@ fn add_keys(world: &World, tables: &mut [(TableId, Table)]) {
             for (index, column) in vindex.columns.iter().enumerate() {
                 let reads = vindex.vindex.function().map(|it| it.reads(index));
                 if let Some(known) = table.columns.iter_mut().find(|it| it.0 == *column) {
-                    // Use a numeric column, because most of our strings would map to no shard.
+                    // A vindex that reads numbers needs a numeric column: most test strings would map to no shard.
                     if reads == Some(Reads::Numbers) {
                         known.1 = "BIGINT".to_owned();
                     }

@@ -30,7 +30,7 @@ impl Writer<'_> {
             .word(&["INSERT", "INSERT", "INSERT", "INSERT IGNORE", "REPLACE"]);
         let mut columns = table.columns.clone();
         if self.dice.chance(40) {
-            // Use a subset of the columns, in a different order.
+            // Insert into a random subset of the table's columns, in a different order.
             columns = columns
                 .into_iter()
                 .enumerate()

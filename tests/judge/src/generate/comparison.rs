@@ -23,7 +23,7 @@ const UNSHARDED: &str = "office";
 /// The maximum number of attempts to shrink a statement that gave a wrong result.
 const TRIES: usize = 150;
 
-/// Session settings that are occasionally applied to both sides. Each line overrides all settings of the others.
+/// Session settings occasionally applied to the sharded and unsharded sessions. Each line sets the same variables.
 const SESSIONS: [&str; 4] = [
     "SET time_zone = '+00:00', sql_mode = DEFAULT, div_precision_increment = DEFAULT",
     "SET time_zone = '+05:30', sql_mode = DEFAULT, div_precision_increment = 9",
@@ -78,7 +78,7 @@ pub struct SeedComparison {
     origin: String,
     /// The SET statement that is in effect in both sessions.
     session: &'static str,
-    /// Whether the server has survived running the current statement unsharded.
+    /// Whether mysqld ran the current statement on the unsharded tables without crashing.
     is_harmless: bool,
 }
 
@@ -213,7 +213,7 @@ impl SeedComparison {
         Ok(())
     }
 
-    /// Runs a write on both sides. It is committed if both had the same effect, and otherwise rolled back.
+    /// Runs a write on the sharded and unsharded tables. Commits if the effects are equal, and otherwise rolls back.
     async fn write(
         &mut self,
         sql: &str,
@@ -259,7 +259,7 @@ impl SeedComparison {
         Ok((expected, self.side.run(sql, values).await?))
     }
 
-    /// Runs a statement on both sides and counts it in the report. Returns both results, or `None` if it is refused.
+    /// Runs a statement sharded and unsharded, and counts it in the report. Returns both results, or `None` if refused.
     async fn counted(
         &mut self,
         sql: &str,
@@ -318,7 +318,7 @@ impl SeedComparison {
         Ok(())
     }
 
-    /// Compares FOUND_ROWS() on both sides. Call it right after a query whose results matched.
+    /// Compares FOUND_ROWS() in the sharded and unsharded sessions. Call it right after a query whose results matched.
     async fn compare_found_rows(&mut self, sql: &str, report: &mut Report) -> Result<()> {
         const QUERY: &str = "SELECT FOUND_ROWS()";
         let found = match &mut self.side {
@@ -396,7 +396,7 @@ impl SeedComparison {
         );
     }
 
-    /// Runs a write on both sides, and returns whether the table has the same rows afterwards.
+    /// Runs a write on the sharded and the unsharded table, and returns whether they have the same rows afterwards.
     async fn change(
         &mut self,
         sql: &str,
@@ -418,8 +418,8 @@ impl SeedComparison {
         }
         // If several rows fail, a single server reports the first, but the shards may report another.
         let both_fail = is_same && expected.code().is_some() && found.code().is_some();
-        // A documented difference: a row that a lookup vindex finds to be a duplicate is never sent to a server. 1416
-        // is a bad geometry.
+        // A documented difference: INSERT IGNORE skips a row that a lookup vindex finds to be a duplicate, so no server
+        // sees its invalid geometry value (error 1416).
         let is_skipped = is_same
             && sql.starts_with("INSERT IGNORE")
             && expected.code() == Some(1416)
@@ -442,8 +442,8 @@ impl SeedComparison {
     }
 }
 
-/// The message, if the sharded side refused the statement: error 1235, or a bad sharding key that IGNORE would adjust
-/// on one server.
+/// The error message, if the statement was refused only when sharded: as unsupported (error 1235), or for an invalid
+/// sharding key that IGNORE would adjust on a single server.
 fn refusal<'a>(
     sql: &str,
     expected: &StatementResult,

@@ -17,7 +17,7 @@ pub struct Field {
 pub struct Writer<'a> {
     pub dice: Dice,
     pub tables: &'a [Table],
-    /// Aliases are numbered through the whole statement.
+    /// The counter that numbers table aliases, so that they are unique in the whole statement.
     pub aliases: usize,
 }
 

@@ -351,7 +351,7 @@ impl Writer<'_> {
     }
 }
 
-/// The column kind as which a computed value of this class is compared.
+/// The column type to assume when a computed value of this class (number, text, time or JSON) is compared.
 fn kind_of(class: Class) -> Kind {
     match class {
         Class::Number => Kind::Decimal,

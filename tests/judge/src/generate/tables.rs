@@ -31,7 +31,7 @@ impl Column {
     }
 }
 
-/// A table's name, its vindex, its key columns, and how many of those belong only to the primary key.
+/// A generated table's name, vindex and key columns, and how many of the last ones are not in the sharding key.
 type Form = (
     &'static str,
     &'static str,

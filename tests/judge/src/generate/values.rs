@@ -12,7 +12,7 @@ pub enum Kind {
     Float,
     /// A case- and accent-insensitive string.
     Text,
-    /// Like `Text`, but trailing spaces are ignored too.
+    /// A case- and accent-insensitive string whose collation also ignores trailing spaces.
     Padded,
     /// A string with a binary collation.
     Exact,

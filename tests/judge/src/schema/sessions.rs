@@ -11,7 +11,7 @@ use crate::statement_result::{Cells, StatementResult, run};
 
 /// The session that writes, with or without a transaction.
 pub const WRITER: usize = 0;
-/// The session that holds snapshots. It writes only while no transaction is open.
+/// The index of the session that holds transaction snapshots. It writes only while no transaction is open.
 pub const READER: usize = 1;
 const TABLES: usize = 3;
 const VIEWS: usize = 2;
@@ -101,7 +101,7 @@ impl<'a> Run<'a> {
         self.follow(session, kind, sql, &found).await
     }
 
-    /// Like `change`, for a statement that the router has already run.
+    /// Runs on the unsharded server a change that the router has run with the result `found`, and compares the two.
     pub async fn follow(
         &mut self,
         session: usize,
@@ -145,7 +145,7 @@ impl<'a> Run<'a> {
         }
     }
 
-    /// Compares a query on both sides. Returns the server's result, or `None` if the router refuses the query.
+    /// Compares a query's sharded and unsharded results. Returns the unsharded one, or `None` if the router refuses.
     async fn read(&mut self, session: usize, sql: &str) -> Result<Option<StatementResult>> {
         let expected = self.at_server(session, sql).await?;
         let found = run(&mut self.pairs[session].sharded, sql.as_bytes()).await?;
@@ -202,8 +202,8 @@ impl<'a> Run<'a> {
         Ok(())
     }
 
-    /// Checks that the table's rows can be found. The reader is checked only if a transaction is open, since it
-    /// otherwise sees the same rows.
+    /// Checks that the writing session finds the table's rows. The reading session is checked only if a transaction is
+    /// open, since it otherwise sees the same rows.
     pub async fn check(&mut self, table: &str) -> Result<()> {
         self.find_rows(WRITER, table).await?;
         if self.pairs.iter().any(|it| it.is_in_transaction) {

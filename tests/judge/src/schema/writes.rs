@@ -6,7 +6,7 @@ use anyhow::Result;
 use super::sessions::{READER, Run, WRITER, literal};
 use crate::statement_result::{StatementResult, run};
 
-/// More rows would only make each check slower.
+/// The maximum number of rows in a test table. More would only make each check slower.
 const ROWS_MAX: usize = 8;
 const COLUMNS: &str = "(id, tenant, code, tag, n)";
 

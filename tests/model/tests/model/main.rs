@@ -81,7 +81,7 @@ fn settle(server: usize, open: &[usize]) -> ScriptStep {
     act(server, Action::SettleAccounts { open })
 }
 
-/// Makes A primary with ackers B and C, then tests each behaviour that failover relies on, restoring that setup.
+/// The whole test script: makes A primary with semi-sync replicas B and C, then tests what failover relies on.
 fn script() -> Vec<ScriptStep> {
     let mut steps = Vec::new();
     steps.extend([settle(A, &[B, C]), settle(B, &[A, C]), settle(C, &[A, B])]);
@@ -130,7 +130,7 @@ fn moves() -> Vec<ScriptStep> {
 /// Tests semi-sync: which replicas acknowledge a write, and which operations wait for that.
 fn acknowledgements() -> Vec<ScriptStep> {
     let mut steps = Vec::new();
-    // Without an acker, the commit waits and is invisible, and closing the server waits too. One acker releases it.
+    // With no semi-sync replica, a commit waits unseen, and so does setting read-only. One replica releases both.
     steps.extend([stop(B), stop(C), ScriptStep::Write(A)]);
     steps.extend([act(A, Action::CloseServer), start(C), start(B)]);
     // A write received before semi-sync is enabled stays unacknowledged until a later write is acknowledged.
@@ -268,7 +268,7 @@ async fn the_model_matches_real_mysqld_after_every_step() {
         let stops = |step: &ScriptStep| matches!(step, ScriptStep::Do(_, Action::StopIoThread));
         let follows = |next: &ScriptStep| stops(next) || matches!(next, ScriptStep::Do(B | C, _));
         if stops(step) && script.get(number + 1).is_some_and(follows) {
-            // A source takes a second to notice a stopped replica, so compare after the replicas' following steps.
+            // A source takes a second to notice a stopped replica, so compare states only after the next steps.
             assert_eq!(refused, expected.refused, "step {number} {step:?}");
             continue;
         }

@@ -42,9 +42,9 @@ const PATIENCE: Duration = Duration::from_secs(60);
 /// A step is done once this many consecutive observations match, so that immediate effects have all happened.
 const LOOKS: u32 = 3;
 const PAUSE: Duration = Duration::from_millis(20);
-/// The rows of a transaction that is to be received only in part: more than fit in one binlog event.
+/// The row count of the transaction that a replica receives only in part: more than fit in one binlog event.
 const PARTS: usize = 10;
-/// The connection is cut after this many bytes: within that transaction, even allowing for earlier heartbeats.
+/// The proxy cuts the connection after this many bytes: inside the large transaction, even after some heartbeats.
 const HALF_BYTES: i64 = 40_000;
 /// The length of the partial event that a simulated power loss leaves in the relay log.
 const TORN_BYTES: u64 = 30;
@@ -206,7 +206,7 @@ impl Real {
         done.is_ok()
     }
 
-    /// Clones the donor. There is no guard to restart mysqld, so it exits once it has the data.
+    /// Runs CLONE from `donor`. No parent process restarts mysqld here, so it exits once it has the data.
     async fn copy(&mut self, own: AdminConn, donor: &Endpoint) -> bool {
         let (conn, _) = self.admin.as_mut().expect("it runs");
         // Allow writes first, as the agent does: mysqld refuses CLONE while it is completely read-only.
@@ -298,7 +298,6 @@ impl Drop for Real {
 }
 
 impl Reals {
-    /// Starts `count` servers.
     pub async fn new(count: usize) -> Self {
         let mut servers: Vec<Real> = Vec::new();
         // Use reserved ports: the kernel could give an ephemeral one to a proxy or another test before mysqld binds it.

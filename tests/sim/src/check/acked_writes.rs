@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use super::Violation;
 
-/// Values from this one upwards were not written by the cluster's clients, and must not be on any primary.
+/// Row values from here upwards are written directly to replicas, not by clients, and must never reach a primary.
 pub const STRANGERS: u64 = 1 << 60;
 
 /// Every acknowledged value, and where it was acknowledged.
@@ -24,7 +24,6 @@ impl AckedWrites {
         self.acknowledged.contains_key(&value)
     }
 
-    /// The number of acknowledged writes.
     pub fn count(&self) -> usize {
         self.acknowledged.len()
     }

@@ -1,5 +1,5 @@
-//! The basis of invariant 2: a tablet that reports intact data in a failover has every transaction that it ever
-//! acknowledged.
+//! Checks that a tablet that reports intact data in a failover has every transaction that it ever acknowledged.
+//! Otherwise an acknowledged write could be lost (invariant 2).
 
 use std::collections::BTreeMap;
 

@@ -6,7 +6,7 @@ use vt_proto::epoch::Epoch;
 
 use super::Violation;
 
-/// An older fault cannot justify a failover. This allows 5 s to prove a failure, plus time to report and decide.
+/// A fault older than this cannot justify a failover: 5 s to detect the failure, plus time to report and decide.
 const REASON_AGE_MS_MAX: u64 = 7_000;
 
 /// The time of each tablet's latest fault, and the newest epoch that was revoked.
@@ -22,7 +22,7 @@ impl Deposed {
         self.impaired_ms.insert(tablet, now_ms);
     }
 
-    /// Checks that a recent fault of `tablet` justifies revoking the epoch before `epoch`.
+    /// Checks that the failover to `epoch` is justified by a recent fault of `tablet`, the old primary.
     pub fn revoked(
         &mut self,
         tablet: usize,

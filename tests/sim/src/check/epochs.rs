@@ -34,7 +34,7 @@ impl Epochs {
         }
     }
 
-    /// Forgets an agent's numbers, because it has lost its disk.
+    /// Forgets the highest epoch and generation seen at an agent, because it has lost its disk.
     pub fn forgotten(&mut self, host: usize) {
         self.agents.remove(&host);
     }

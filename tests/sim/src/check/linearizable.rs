@@ -119,7 +119,7 @@ fn records_of<'a>(partition: &[&'a Operation]) -> Vec<&'a str> {
     records
 }
 
-/// The partition's history up to its first `answers` responses. Operations still pending then have no response.
+/// A partition's operations up to its first `answers` responses. Those still pending then count as unanswered.
 fn prefix<'a>(
     partition: &[&'a Operation],
     names: &[&str],

@@ -1,5 +1,5 @@
-//! Invariant 1 as clients see it: an earlier primary never acknowledges a write that began after the first OK of a
-//! later primary.
+//! Checks from the clients' side that there is one primary at a time (invariant 1): an earlier primary never
+//! acknowledges a write that began after the first OK of a later primary.
 //!
 //! Clients do not know epochs. They know when a write began and ended, and the row records which server wrote it. The
 //! checker finds the fewest changes of the writing server that explain all OKs; each must be a change that the

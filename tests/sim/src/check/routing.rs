@@ -21,7 +21,7 @@ pub struct Routing {
     untouched: ReplicaSetName,
     newest: Option<RoutingVersion>,
     has_keyspace: bool,
-    /// The route of the untouched set, from when it first served.
+    /// The write route of the replica set that no fault touches, as first published when it began to serve.
     route: Option<WriteRoute>,
 }
 
@@ -41,7 +41,7 @@ impl Routing {
         }
     }
 
-    /// Whether the keyspace was published and the untouched set has served. Until then the checks prove nothing.
+    /// Whether the keyspace was published and the fault-free set has served. Until then the checks prove nothing.
     pub fn has_seen_both(&self) -> bool {
         self.has_keyspace && self.route.is_some()
     }

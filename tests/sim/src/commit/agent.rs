@@ -1,4 +1,4 @@
-//! The agent of a primary: it ends overdue branches, and deletes decisions.
+//! A simulated primary's agent: it ends XA branches that stay prepared too long, and deletes old commit decisions.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,7 +14,7 @@ use super::{
     server::{Entry, Pending, SETS, SetEpoch, Shared, index, name},
 };
 
-/// The row that a primary writes to prove that it is still the primary.
+/// The id of the dummy row that a primary writes to prove that it is still the primary.
 pub const PROBE: CommitId = CommitId(0);
 
 struct Question {
@@ -59,7 +59,7 @@ impl Agent {
         }
     }
 
-    /// Whether the result that came with this write can be trusted. `None` while the write is pending.
+    /// Whether a server's answer can be trusted, which needs its `write` to be acknowledged. `None`: pending.
     fn believes(write: Pending, shared: &mut Shared) -> Option<bool> {
         let outcome = shared.outcome(write)?;
         Some(outcome || shared.sabotage == Some(Sabotage::BelievesAnyPrimary))

@@ -1,4 +1,4 @@
-//! The properties that [`super`] lists.
+//! Checks the atomicity properties of the commit simulation, which [`super`] lists.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -54,7 +54,7 @@ pub fn at_end(shared: &mut Shared, transfers: &[Transfer]) -> Result<(), Violati
     Ok(())
 }
 
-/// The marks of a replica set whose archive ends at `archived_ms`, each with the transfer whose rows it commits.
+/// The XA events in a replica set's archive up to `archived_ms`, each with the transfer whose rows it commits.
 fn marks(shared: &mut Shared, set: usize, archived_ms: u64) -> Vec<(Mark, Option<CommitId>)> {
     let ahead_ms = shared.rng.random_range(0..CLOCK_DIFFERENCE_MS_MAX);
     let log = &shared.at(shared.primary(set)).log;

@@ -1,4 +1,4 @@
-//! A router that commits one transfer.
+//! A simulated router that commits one money transfer atomically across replica sets.
 
 use rand::{RngExt, seq::SliceRandom};
 use vt_agent_core::atomic_commit::{
@@ -19,7 +19,7 @@ pub struct Transfer {
     places: Vec<SetEpoch>,
     rounds: Vec<Round>,
     prepared_at: Vec<ReplicaSetName>,
-    /// The steps of this round that have not ended.
+    /// The statements of the commit's current phase that have not finished yet.
     running: Vec<(usize, Action, Option<Pending>)>,
     failure: Option<FailureOutcome>,
 }
@@ -109,7 +109,7 @@ impl Transfer {
         None
     }
 
-    /// Ends the transfer. Also called when the router dies, which the client sees as [`Outcome::Unknown`].
+    /// Ends the transfer. Also called when the router dies, which the client sees as [`FailureOutcome::Unknown`].
     pub fn end(&mut self, outcome: FailureOutcome, shared: &mut Shared) {
         shared.note(|| format!("the client of {:?} hears {outcome:?}", self.id));
         for place in &self.places {

@@ -23,9 +23,9 @@ pub enum Entry {
     Prepare(CommitId, usize),
     /// XA COMMIT or XA ROLLBACK.
     End(CommitId, usize, bool),
-    /// The decider's commit: the replica sets that have branches, and whether the decider has rows itself.
+    /// The commit that decides the outcome: the replica sets with XA branches, and whether it also writes rows.
     Decision(CommitId, Vec<ReplicaSetName>, bool),
-    /// An agent's insert of a decision without participants. It has no effect if a decision exists.
+    /// An agent inserts an empty decision row to force a rollback. It has no effect if a decision exists.
     Asked(CommitId),
     Delete(Vec<CommitId>),
 }
@@ -45,7 +45,7 @@ pub struct Server {
     /// Decision rows that an open transaction has locked.
     pub locked: BTreeSet<CommitId>,
     pub gate_holders: BTreeSet<CommitId>,
-    /// A snapshot reader holds the commit gate's lock or waits for it.
+    /// A snapshot reader holds, or waits for, the lock that blocks atomic commits on this server.
     pub is_gate_wanted: bool,
 }
 
@@ -99,7 +99,7 @@ impl Server {
         }
     }
 
-    /// The next primary, which has received `more` of the entries that were not acknowledged.
+    /// The primary after a failover: it has all acknowledged log entries, plus `more` unacknowledged ones.
     pub fn successor(&self, more: usize) -> Self {
         let mut next = Self::default();
         next.log

@@ -1,4 +1,4 @@
-//! Generates the faults of a seed, and steps the actors one after another.
+//! The main loop of the commit simulation: generates a seed's faults, and runs routers and agents in turn.
 
 use rand::{RngExt, SeedableRng, rngs::StdRng, seq::IndexedRandom};
 use vt_agent_core::atomic_commit::FailureOutcome as Told;

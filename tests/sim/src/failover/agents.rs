@@ -406,7 +406,7 @@ impl World {
             } => self.clone_tablet(host, donor, may_lose, followed.as_deref()),
             Action::EnableSourceSemiSync { acks } => self.switch_semi_sync(host, Some(*acks)),
             Action::DisableSourceSemiSync => self.switch_semi_sync(host, None),
-            // Clients write only to the first replica set.
+            // Only the first replica set is checked, because clients write only to it.
             Action::OpenForAll if host < self.first_set_size() => {
                 self.opens(host);
                 local_effect(&mut self.hosts[host], action, self.now_ms)
@@ -540,7 +540,7 @@ impl World {
         }
     }
 
-    /// Tells the agent that one of its own writes has received its acknowledgements.
+    /// Tells the agent that a row that it wrote itself has been acknowledged by enough replicas.
     pub(super) fn work_acknowledged(&mut self, host: usize, what: &What) {
         let now_ms = self.now_ms;
         let (epoch, incarnation) = (
@@ -594,7 +594,7 @@ fn is_news(last: &Report, report: &Report) -> bool {
                 .map(|r| (r.io == ThreadState::On, r.sql == ThreadState::On)),
         )
     };
-    // While a revoked tablet waits for a decision, changes of its GTID position are also sent immediately.
+    // A tablet detached from its primary in a failover also reports each new GTID position immediately.
     let progress = report.revoked.is_some() && last.gtid != report.gtid;
     facts(last) != facts(report) || progress
 }

@@ -19,7 +19,7 @@ pub const MEMBERS: usize = 3;
 pub struct Member {
     pub core: Core,
     pub alive: bool,
-    /// Counts the starts of this process.
+    /// How many times this coordinator's process has been started.
     pub life: u64,
     pub paused_until_ms: u64,
     /// The offset of this member's wall clock, which must not affect any decision.

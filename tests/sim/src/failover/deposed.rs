@@ -6,7 +6,7 @@ use super::world::{World, node};
 use crate::check::Violation;
 
 impl World {
-    /// Checks that replicas' reports do not depose a primary that commits and whose agent reaches the coordinators.
+    /// Checks that no failover replaces a primary that can commit and whose agent reaches the coordinators.
     pub(super) fn deposed_for_a_reason(&mut self) -> Result<(), Violation> {
         let now_ms = self.now_ms;
         for host in 0..self.hosts.len() {

@@ -19,10 +19,10 @@ const ROW_PERIOD_MS: u64 = 500;
 const HANGING_MAX: usize = 20;
 /// The timeout of a write to a stalled disk.
 const DISK_WRITE_LIMIT_MS: u64 = 10_000;
-/// Without other faults, writes must resume on another tablet within this time: 0.5 s between write probes, their 1 s
-/// timeout, 0.5 s at the coordinator, a slow STOP, and the failover itself.
+/// The limit for writes to resume on another tablet after only the primary's disk fails. It covers the probe interval
+/// (0.5 s), the probe timeout (1 s), 0.5 s at the coordinator, a slow STOP REPLICA, and the failover.
 const WRITES_GO_ON_MS: u64 = 5_000;
-/// Extra time if desired states are lost: each is resent after 0.5 s, and may be lost or delayed again.
+/// Extra failover time allowed on a lossy network: a lost desired state is resent after 0.5 s, maybe repeatedly.
 const ORDERS_LOST_MS: u64 = 3_000;
 /// The percentage of writes that get no response from an overloaded server.
 const SATURATED_PERCENT_LOST: u64 = 90;
@@ -133,7 +133,7 @@ impl Host {
     }
 }
 
-/// Generates disk and overload faults, separately from the main schedule so that it does not change.
+/// Generates disk and overload faults. They are drawn separately, so that a seed's other faults stay the same.
 pub fn schedule(random: &mut Random, focus: Focus, hosts: usize, end_ms: u64) -> Vec<Fault> {
     let primary_only = matches!(focus, Focus::Disks | Focus::Saturation);
     if !primary_only && (focus != Focus::All || random.chance(50)) {
@@ -210,7 +210,7 @@ impl World {
         }
     }
 
-    /// Whether all other tablets replicate from the primary and suffice to replace it. Only then is there a time limit.
+    /// Whether all other tablets replicate from `primary`, and there are enough of them for a failover.
     pub(super) fn can_go_on_without(&self, primary: usize) -> bool {
         let acks = self.hosts[primary].mysqld.run.acks as usize;
         let follows = |host: &Host| {

@@ -25,7 +25,7 @@ pub(super) fn local_effect(host: &mut Host, action: &Action, now_ms: u64) -> Res
     Ok(())
 }
 
-/// A statement on the administrative connection.
+/// Applies an action that the agent performs as a SQL statement on its administrative connection.
 fn statement(host: &mut Host, action: &Action, now_ms: u64) -> Result<(), String> {
     let mysqld = &mut host.mysqld;
     match action {

@@ -34,7 +34,7 @@ pub enum Kind {
     StallApplier {
         host: usize,
     },
-    /// On every running server, a client opens a transaction that blocks the applier. It stays even after all repairs.
+    /// On each running server, an idle client's transaction blocks the applier, even after all faults end.
     IdleReaders,
     /// The tablet's data is changed outside replication, so its applier fails. Only a clone repairs that.
     BreakData {
@@ -117,7 +117,7 @@ pub struct Fault {
     pub kind: Kind,
 }
 
-/// The first fault comes after this: the replica set has formed by then, or is forming.
+/// Faults begin after this time, when the replica set has its first primary or is choosing it.
 const FIRST_MS: u64 = 1_000;
 
 /// The number of fault kinds that have a weight in a schedule.
@@ -128,11 +128,11 @@ const KINDS: usize = 18;
 pub enum Focus {
     /// All kinds; each seed omits some and makes others more frequent.
     All,
-    /// Replicas that lose their source while the coordinators lose the primary.
+    /// Replicas lose their connection to the primary while the coordinators also cannot reach it.
     Disconnection,
     /// Appliers that fall behind while primaries die.
     Backlog,
-    /// Replicas that are lost for long while their agents answer, and primaries that die.
+    /// Replicas stop replicating for a long time although their agents still report, and primaries die.
     Loss,
     /// Long host outages, possibly with mysqld still running, and primaries that die, in addition to other faults.
     HostLoss,
@@ -165,11 +165,11 @@ impl Focus {
         let kinds: &[usize] = match self {
             Focus::All => return (0..KINDS).map(|_| *random.pick(&[0, 0, 1, 1, 4])).collect(),
             Focus::HostLoss | Focus::Deletion if random.chance(50) => &[],
-            // Few leader changes, because each would restart the timeout for the lost host.
+            // Few leader changes: each restarts the timer after which a lost host stops counting as an acker.
             Focus::HostLoss | Focus::Deletion => &[3, 5, 6, 9, 14, 16],
             Focus::Disconnection => &[1, 4, 7, 8, 9],
             Focus::Backlog => &[6, 9, 14],
-            // No changes of leader or primary, because each would restart the timeout for the lost replica.
+            // No change of leader or primary: each restarts the timer that removes a lost replica as an acker.
             Focus::Loss => &[9],
             Focus::Leadership => &[1, 11, 12, 13, 14],
             Focus::Policy => &[0, 1, 4, 7, 8, 13, 14, 16],
@@ -177,7 +177,7 @@ impl Focus {
             Focus::Readers => &[1, 14, 16],
             Focus::Strangers if random.chance(50) => &[],
             Focus::Strangers => &[0, 2, 7, 14, 16],
-            // No power loss: together with a lost host, it exceeds what one acknowledgement is guaranteed to survive.
+            // No power loss: with a reinstalled host too, both copies of an acknowledged write could be lost.
             Focus::Reinstallation => &[0, 1, 6, 7, 9, 16],
             Focus::Sleep | Focus::Disks | Focus::Saturation | Focus::Slow => &[],
         };
@@ -187,7 +187,7 @@ impl Focus {
     }
 }
 
-/// The faults of a seed.
+/// Generates the main fault schedule of one simulation run.
 pub fn schedule(
     random: &mut Random,
     focus: Focus,
@@ -247,7 +247,7 @@ pub fn beside(seed: u64, focus: Focus, hosts: usize, members: usize) -> Vec<Faul
     faults
 }
 
-/// A replica is unreachable for longer than the acker timeout, and the primary dies around the end of that.
+/// Makes a replica unreachable for longer than the acker timeout, and kills the primary near the outage's end.
 fn long_loss(random: &mut Random, focus: Focus, hosts: usize) -> Vec<Fault> {
     let wanted = focus == Focus::Loss || (focus == Focus::All && random.chance(40));
     if !wanted {
@@ -349,7 +349,7 @@ fn strangers(random: &mut Random, focus: Focus, hosts: usize) -> Vec<Fault> {
     (0..count).flat_map(pair).collect()
 }
 
-/// One host comes back empty (more would exceed the guarantee), and primaries die before or after it catches up.
+/// Wipes one host (wiping more could lose acknowledged writes), and kills primaries before or after it catches up.
 fn reinstallation(random: &mut Random, focus: Focus, hosts: usize) -> Vec<Fault> {
     if focus != Focus::Reinstallation {
         return Vec::new();
@@ -470,7 +470,7 @@ fn host_losses(random: &mut Random, hosts: usize) -> Vec<Fault> {
     faults
 }
 
-/// Retries deleting each lost tablet until its host is back. The primary also changes, even back to one that knew it.
+/// Generates repeated attempts to delete each lost tablet until its host is back, mixed with kills of the primary.
 fn deletions(random: &mut Random, losses: &[Fault]) -> Vec<Fault> {
     let mut faults = Vec::new();
     for loss in losses {

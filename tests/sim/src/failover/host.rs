@@ -26,7 +26,7 @@ use vt_proto::report::DiskState;
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Ackers {
     pub count: u32,
-    /// The number of the newest of their connections.
+    /// The sequence number of the most recent connection of a semi-sync replica.
     pub newest: Option<u64>,
 }
 
@@ -90,12 +90,12 @@ pub struct Host {
     lock_watch: LockWatch,
     pub troubles: HostFaults,
     pub uuids: u64,
-    /// The position that a sabotaged agent has claimed for an epoch, and keeps reporting.
+    /// The GTID position that a deliberately broken agent reported in a failover, and keeps reporting.
     claimed: Claimed,
 }
 
 impl Host {
-    /// A host whose data directory is made and whose mysqld was not started yet.
+    /// A host with an initialised data directory, whose mysqld has not been started yet.
     pub fn new(index: usize, tablet: Tablet) -> Self {
         Self {
             index,
@@ -166,7 +166,6 @@ impl Host {
         };
     }
 
-    /// Kills mysqld, as SIGKILL would.
     pub fn kill_mysqld(&mut self, how: &str) {
         if self.has_process() {
             self.mysqld.die();
@@ -351,7 +350,7 @@ pub struct HostFaults {
     pub saturated: bool,
     /// The agent's own directory is on the same disk as mysqld's data.
     pub shared: bool,
-    /// The injected fault that caused this state.
+    /// The index of the injected fault that caused the current disk failure or overload.
     pub by: Option<usize>,
     /// Commits that are not in the binary log yet.
     pub hanging: Vec<What>,

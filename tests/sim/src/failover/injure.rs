@@ -22,7 +22,7 @@ use crate::check::acked_writes::STRANGERS;
 use vt_agent_core::Action;
 
 impl World {
-    /// Applies the sabotage before an action runs. Returns the transactions for which clients get OK as a result.
+    /// Applies the run's deliberate bug before an action. Returns the transactions that wrongly get an OK.
     pub(super) fn spoil_action(&mut self, host: usize, action: &Action) -> Vec<Transaction> {
         let state = &mut self.hosts[host];
         match (self.sabotage, action) {
@@ -180,8 +180,8 @@ impl World {
         state.paused_until_ms = 0;
     }
 
-    /// Reinstalls the host. A current or just deposed primary may have the only complete data, and losing that is
-    /// beyond the guarantee, so it is skipped unless others have the data.
+    /// Reinstalls the host with empty disks. A current or just deposed primary is skipped unless the other tablets can
+    /// replace it, because it may have the only complete copy of the data.
     fn reinstall(&mut self, host: usize) {
         let record = self.committed.replica_sets.get(&self.set);
         let is_needed = record.is_some_and(|record| {

@@ -26,7 +26,7 @@ pub enum What {
     TermRow,
     /// A further row that the primary writes to confirm the desired state of this generation.
     Confirm(u64),
-    /// A further row that the primary writes when an acker has reconnected.
+    /// An extra row that the primary writes when a semi-sync replica has reconnected.
     Push,
     CreateSchema(String),
 }
@@ -154,7 +154,6 @@ pub fn uuid(host: usize, generation: u64) -> String {
 }
 
 impl Mysqld {
-    /// An empty server.
     pub fn new(uuid: String) -> Self {
         Self {
             uuid,
@@ -264,7 +263,7 @@ impl Mysqld {
         None
     }
 
-    /// Records that `replica` has everything up to this transaction. Returns, in order, those now having enough acks.
+    /// Records an ack from `replica` for all transactions up to this one. Returns those that can now commit.
     pub fn acknowledge(
         &mut self,
         replica: usize,
@@ -316,7 +315,7 @@ impl Mysqld {
         found
     }
 
-    /// The IO thread writes into the relay log.
+    /// Appends a transaction to the relay log, as the IO thread does, unless it was already received.
     pub fn receive(&mut self, transaction: Transaction) {
         if self.received.has(&transaction.source, transaction.number) {
             return;
@@ -420,7 +419,7 @@ impl Mysqld {
         Ok(())
     }
 
-    /// Statements about the replication threads and their source.
+    /// Executes an action that starts or stops a replication thread, or changes the channel's source.
     pub fn replication_statement(&mut self, action: &Action) -> Result<(), String> {
         let loses_relay_log = {
             let acknowledges = self.run.replica_semi_sync;
@@ -483,7 +482,7 @@ impl Mysqld {
         self.lose_relay_log();
     }
 
-    /// Enables source semi-sync with `acks` acknowledgements, also for waiting commits. Returns those freed, in order.
+    /// Makes semi-sync require `acks` acks, also for waiting commits. Returns the commits that this releases.
     pub fn wait_for(&mut self, acks: u32) -> Vec<Transaction> {
         self.run.source_semi_sync = true;
         self.run.acks = acks;
@@ -501,7 +500,7 @@ impl Mysqld {
         released
     }
 
-    /// While mysqld is down, truncates its own uncommitted transactions beyond `kept`, and gives it a new uuid.
+    /// Truncates a stopped server's own uncommitted transactions that are not in `kept`, and sets a new uuid.
     pub fn cut_tail(&mut self, kept: &GtidSet, _epoch: Epoch, uuid: String) {
         let tail = self.logged.of_server(&self.uuid).subtract(kept);
         let executed = self.executed.clone();

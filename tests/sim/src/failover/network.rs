@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use crate::random::Random;
 
-/// A host on the network: first the coordinators, then the tablets' hosts.
+/// A host's number on the simulated network: the coordinators come first, then the tablets' hosts.
 pub type Node = usize;
 
 /// The rates of network faults, chosen once per seed.

@@ -37,7 +37,7 @@ pub struct Seen {
     pub epochs: u64,
     /// How often the run checked that writes moved to another tablet after a primary's disk failed.
     pub moved: usize,
-    /// How often an acker was taken out of the record because the primary had locked it out.
+    /// How often a replica was removed from the ackers because the primary had locked its account.
     pub locked_out: usize,
     pub deleted: usize,
 }

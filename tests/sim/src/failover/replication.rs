@@ -22,7 +22,7 @@ use crate::check::Violation;
 const IO_STEP_MS: u64 = 10;
 /// An IO thread reconnects after receiving nothing from its source for this long (replica_net_timeout).
 const NET_TIMEOUT_MS: u64 = 4_000;
-/// Between two attempts to connect (SOURCE_CONNECT_RETRY).
+/// The interval between a replica's attempts to connect to its source (SOURCE_CONNECT_RETRY).
 const CONNECT_RETRY_MS: u64 = 1_000;
 /// The most transactions that one poll fetches.
 const BATCH: usize = 20;
@@ -138,7 +138,7 @@ impl World {
         Ok(())
     }
 
-    /// Locks accounts, and ends the connections that they have.
+    /// Locks these replication accounts on `source`, and kills their connections.
     pub(super) fn lock_out(&mut self, source: usize, accounts: &[String]) -> Result<(), String> {
         if self.hosts[source].life != Life::Up {
             return Err("mysqld does not answer".to_owned());
@@ -307,8 +307,8 @@ impl World {
         replication.map(|replication| replication.connection)
     }
 
-    /// Delivers the acknowledgement of everything up to a transaction. It covers only what arrived on this connection:
-    /// earlier ones are never resent, and one whose connection has broken is late or lost.
+    /// Delivers a replica's semi-sync ack for everything up to a transaction. Acks are never resent, and an ack whose
+    /// connection has broken is lost half of the time.
     pub(super) fn ack_arrives(
         &mut self,
         source: usize,
@@ -404,7 +404,7 @@ impl World {
         }
     }
 
-    /// The tablets that could say OK now: open, and with enough ackers connected.
+    /// The tablets that could acknowledge a client's write now: writable, and with enough ackers connected.
     pub(super) fn able_to_acknowledge(&self) -> Vec<usize> {
         (0..self.first_set_size())
             .filter(|host| {
@@ -420,12 +420,12 @@ impl World {
     /// Applies all remaining log entries to `committed`.
     fn read_log(&mut self) {
         while let Some((index, command)) = self.log.after(self.committed.applied) {
-            // A refused command concerns only the caller that proposed it.
+            // Ignore the result: a refused command matters only to the caller that proposed it.
             let _ = apply(&mut self.committed, index, &command);
         }
     }
 
-    /// Checks that the record lists as an acker each replica that acknowledges to the primary, or would on reconnect.
+    /// Checks that each replica that sends acks to the primary, or would on reconnect, is recorded as an acker.
     pub(super) fn recorded_acknowledge(&mut self) -> Result<(), Violation> {
         self.read_log();
         let Some(set) = self.committed.replica_sets.get(&self.set) else {

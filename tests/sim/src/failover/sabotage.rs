@@ -10,7 +10,7 @@ use vt_proto::{
 /// Ways to break the agents, or the coordinators, on purpose; checkers must notice each.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Sabotage {
-    /// If the IO thread only looks disconnected, the agent reports a revocation at its position without stopping it.
+    /// In a failover, the agent reports its replica as detached without stopping a reconnecting IO thread.
     SkipRevokeWait,
     /// The agent reports the executed GTID set in place of the received one.
     ExecutedForReceived,
@@ -46,7 +46,7 @@ pub enum Sabotage {
     HoldEverySet,
 }
 
-/// What a sabotaged agent has claimed for an epoch.
+/// The epoch and GTID position at which a deliberately broken agent claimed to have stopped replicating.
 pub(super) type Claimed = Option<(Epoch, Option<GtidPosition>)>;
 
 /// The inputs of one loop iteration of a sabotaged agent.

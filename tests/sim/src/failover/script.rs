@@ -23,7 +23,7 @@ const SETTLE_MS: u64 = 7_000;
 
 /// The errors with which a source refuses a replica: fatal binlog error, access denied, account locked.
 const REFUSALS: [u32; 3] = [1236, 1045, 3118];
-/// The number of the first write that inserts a row. The earlier writes create the table.
+/// The index of the script's first write that inserts a row. The earlier writes create the table.
 pub const FIRST_ROW: usize = 2;
 
 /// One step of a script. Servers are numbered from 0.
@@ -38,11 +38,11 @@ pub enum ScriptStep {
     WriteHalf(usize, usize),
     /// Restores the connection between a source and its replica.
     Mend(usize, usize),
-    /// SIGKILL.
+    /// Kills the server's mysqld with SIGKILL.
     Kill(usize),
     /// The host loses power. Only the applied part of the relay log, plus a few bytes, is on disk.
     LosePower(usize),
-    /// While the first server is down, truncates its own transactions that the second has not received.
+    /// Truncates the stopped first server's binary log, dropping its own transactions that the second lacks.
     CutTail(usize, usize),
     Start(usize),
     /// Pauses mysqld with SIGSTOP; `Thaw` resumes it with SIGCONT.
@@ -80,7 +80,7 @@ pub struct ServerStatus {
     pub acknowledges: bool,
     /// A commit waits for acknowledgements.
     pub waits: bool,
-    /// `Rpl_semi_sync_source_clients`.
+    /// The number of connected semi-sync replicas (`Rpl_semi_sync_source_clients`).
     pub clients: usize,
     /// The server has a connection from a replica that sends acknowledgements.
     pub has_acker: bool,
@@ -169,7 +169,6 @@ pub struct Models {
 }
 
 impl Models {
-    /// Creates `count` servers.
     pub fn new(count: usize) -> Self {
         let mut world = World::bare(&Plan::of(1));
         let set: ReplicaSetName = "rs-1".parse().expect("a name");

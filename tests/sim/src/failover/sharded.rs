@@ -21,7 +21,7 @@ use crate::check::routing::Routing;
 pub(super) const KEYSPACE: &str = "sharded";
 const SECOND_SET_TABLETS: usize = 2;
 const SHARDS: u32 = 4;
-/// The interval between requests to create the keyspace. It must be a multiple of the interval of the checks.
+/// The interval between requests to create the keyspace; a multiple of the simulation's periodic check interval.
 const REQUEST_PERIOD_MS: u64 = 500;
 
 fn second_set() -> ReplicaSetName {
@@ -76,7 +76,7 @@ impl World {
     }
 }
 
-/// What a sabotaged coordinator would have published.
+/// Corrupts a routing snapshot as a coordinator with the deliberate bug `sabotage` would.
 fn spoil(mut snapshot: RoutingSnapshot, sabotage: Sabotage) -> RoutingSnapshot {
     let mut keyspaces = snapshot.keyspaces.iter_mut();
     let keyspace = keyspaces.find(|it| it.name.as_str() == KEYSPACE);

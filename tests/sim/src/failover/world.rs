@@ -151,7 +151,7 @@ pub(super) struct World {
     pub(super) hosts: Vec<Host>,
     pub(super) routers: Vec<Arc<RoutingSnapshot>>,
     pub(super) members: Vec<Member>,
-    /// By member and host: the number of the stream that is open.
+    /// The number of the open stream between each coordinator and agent, keyed by (coordinator, host).
     pub(super) streams: BTreeMap<(usize, usize), u64>,
     pub(super) log: Log,
     /// The state after applying all committed log entries.
@@ -270,7 +270,7 @@ impl World {
             tracing: plan.run_options.aloud,
             trace: VecDeque::new(),
         };
-        // Generated last, so that existing seeds keep their other faults.
+        // Disk faults are generated last, so that they do not change the other faults of existing seeds.
         let disks = disk::schedule(&mut random.fork("disks"), plan.focus, count, FAULTS_END_MS);
         world.faults.extend(disks);
         if plan.read_only {
@@ -360,7 +360,7 @@ impl World {
         }
     }
 
-    /// Keeps the first violation.
+    /// Records a failed check as the run's violation, unless there is an earlier one.
     pub(super) fn check(&mut self, result: Result<(), Violation>) {
         if let Err(violation) = result
             && self.violation.is_none()
@@ -444,7 +444,7 @@ impl World {
         }
     }
 
-    /// The host of an alias.
+    /// The index of the host that runs the tablet with this alias.
     pub(super) fn host_of(&self, alias: &TabletAlias) -> Option<usize> {
         self.hosts
             .iter()
@@ -477,7 +477,7 @@ impl World {
         self.after(10, SimEvent::Look);
     }
 
-    /// Checks that no coordinator has had to refuse its own decision.
+    /// Checks that no coordinator has blocked the replica set because one of its own decisions was invalid.
     fn sound_decisions(&self) -> Result<(), Violation> {
         let blocked = |member: &Member| member.core.blocked(&self.set);
         let mut blocked = self.members.iter().filter_map(blocked);
@@ -561,12 +561,12 @@ fn policy(set: &ReplicaSetName, acks: u32) -> Command {
     Command::new("policy".to_owned(), vec![change], Vec::new())
 }
 
-/// The node of a tablet's host.
+/// The network node number of a tablet's host.
 pub(super) fn node(host: usize) -> Node {
     MEMBERS + host
 }
 
-/// The host behind an address.
+/// The index of the host whose mysqld has this address.
 pub(super) fn host_at(endpoint: &Endpoint) -> usize {
     usize::from(endpoint.port - FIRST_PORT)
 }

@@ -27,10 +27,10 @@ pub(super) const SERVED_ENOUGH: u64 = 3;
 /// The operation that a client requests.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum What {
-    /// Creates the keyspace; not part of the history.
+    /// Creates the keyspace for the test records. It is left out of the linearizability check.
     Prepare,
     Read(Vec<usize>),
-    /// Record, expected revision, new value.
+    /// An atomic write. Each item is a record's index, its expected revision, and its new value.
     Write(Vec<(usize, u64, Option<String>)>),
 }
 
@@ -75,7 +75,7 @@ pub(super) struct Client {
     pub(super) attempt: u64,
     /// The member that answered last.
     pub(super) favourite: usize,
-    /// Revisions as this client knows them.
+    /// The last revision of each record that this client has seen, by record index.
     pub(super) known: BTreeMap<usize, u64>,
     pub(super) patience_ms: u64,
     pub(super) attempts_max: u64,
@@ -115,7 +115,7 @@ impl Client {
     }
 }
 
-/// The key of a record.
+/// The topology key of the test record with this index.
 pub(super) fn key(record: usize) -> RecordKey {
     RecordKey::VschemaTable(KEYSPACE.parse().expect("a name"), name(record))
 }

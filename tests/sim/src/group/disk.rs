@@ -16,7 +16,7 @@ pub(super) struct Disk {
     pub(super) stored: Stored,
     waiting: VecDeque<(u64, Batch)>,
     flushing: VecDeque<(u64, Batch)>,
-    /// No space is left.
+    /// The disk has no space left.
     pub(super) full: bool,
     /// The disk is stalled: no flush ends before this time.
     pub(super) stalled_until_us: u64,
@@ -25,7 +25,6 @@ pub(super) struct Disk {
 }
 
 impl Disk {
-    /// An empty disk.
     pub(super) fn new(flush_us_max: u64) -> Self {
         Self {
             flush_us_max,

@@ -18,7 +18,7 @@ pub(super) enum Whom {
 pub(super) enum Kind {
     /// The process dies and starts again when the fault ends.
     Crash(Whom),
-    /// The process crashes in the middle of a step, after this many effects.
+    /// The process crashes in the middle of a step, after this many of the step's outputs were carried out.
     CrashAtEffect(Whom, u64),
     /// All processes die at once.
     CrashAll,
@@ -49,7 +49,7 @@ pub(super) enum Kind {
     Wipe(Whom),
 }
 
-/// A fault and its time.
+/// A fault, with its start and end times.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Fault {
     pub(super) at_us: u64,
@@ -91,7 +91,7 @@ fn kind(number: usize, random: &mut Random) -> Kind {
 /// Selects the kinds of fault in a run.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Focus {
-    /// All kinds.
+    /// Any kind of fault may occur.
     #[default]
     All,
     /// Frequent crashes and unreachable leaders, which cause many elections.

@@ -14,7 +14,6 @@ use crate::random::Random;
 
 /// The capacity of a member's inbox; further messages are dropped.
 pub(super) const INBOX_MAX: usize = 4_096;
-/// The name of the simulated cluster.
 pub(super) const CLUSTER: &str = "sim-1";
 
 /// A running member.
@@ -30,7 +29,7 @@ pub(super) struct Process {
     pub(super) reached: BTreeSet<u64>,
 }
 
-/// One machine.
+/// A simulated machine: its disk, and the coordinator process if that is running.
 pub(super) struct Host {
     pub(super) id: u64,
     pub(super) disk: Disk,
@@ -38,7 +37,7 @@ pub(super) struct Host {
     /// Counts the process's starts, so that events of an earlier process are ignored.
     pub(super) life: u64,
     pub(super) paused_until_us: u64,
-    /// The process dies after so many effects.
+    /// If set, the process crashes after carrying out this many more of the member's outputs.
     pub(super) crash_in_effects: Option<u64>,
     /// Why the member has stopped itself permanently.
     pub(super) ended: Option<StopReason>,
@@ -94,6 +93,6 @@ impl Host {
 #[derive(Clone, Debug)]
 pub(super) struct WaitingRequest {
     pub(super) request: Request,
-    /// This is a write that will be refused once the group confirms that the member's state is current.
+    /// The request is a write whose refusal waits until the group confirms that this member is up to date.
     pub(super) confirms: bool,
 }

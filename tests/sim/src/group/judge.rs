@@ -18,10 +18,10 @@ use crate::check::{
 
 /// A member's whole state is compared once per this many steps; its newest changes are compared after every step.
 const WHOLE_EVERY: u64 = 32;
-/// This many entries in one step indicate a snapshot or a restart, so the whole state is compared then too.
+/// A member that applies this many entries in one step has loaded a snapshot or restarted, and is fully compared.
 const WHOLE_JUMP: u64 = 12;
 
-/// The type of entries that carry commands.
+/// The raft entry type of ordinary entries, which carry commands.
 const NORMAL: u32 = 0;
 /// The types of messages that only leaders send: entries and heartbeats.
 const OF_LEADERS: [u32; 2] = [1, 6];
@@ -33,12 +33,12 @@ struct View {
     log: BTreeMap<u64, RaftEntry>,
     applied: u64,
     membership: Membership,
-    /// The reference log, replayed up to the member's applied index.
+    /// The state that the member should have: the agreed log, replayed up to its applied index.
     replayed: State,
     looks: u64,
 }
 
-/// An entry of the reference log.
+/// A log entry as the first member applied it; all other members must apply the same one.
 #[derive(Debug)]
 struct Entry {
     raw: RaftEntry,
@@ -99,7 +99,6 @@ impl Judge {
         self.memberships.values().next_back()
     }
 
-    /// The number of acknowledged writes.
     pub(super) fn acknowledged(&self) -> usize {
         self.acknowledged.len()
     }
@@ -225,7 +224,7 @@ impl Judge {
         }
     }
 
-    /// Checks the entry that a member has applied at this index against the reference log.
+    /// Checks that a member has applied the same entry at `index` as the first member that reached it.
     fn applied(&mut self, id: u64, index: u64) -> Result<(), Violation> {
         let Some(view) = self.views.get_mut(&id) else {
             return Ok(());
@@ -340,7 +339,7 @@ impl Judge {
         for (request_id, revision) in &self.acknowledged {
             let entry = self.log.get(revision);
             let command = entry.and_then(|entry| entry.command.as_ref());
-            // With a sabotage, each attempt has its own request id, which begins with that of the original request.
+            // With deduplication broken on purpose, each retry's id is the original request id plus a suffix.
             let is_it = |command: &Command| {
                 let rest = command.request_id.strip_prefix(request_id);
                 rest.is_some_and(|rest| rest.is_empty() || rest.starts_with('-'))

@@ -1,6 +1,6 @@
 //! Simulated links between members and to clients, with delay, loss, duplication, reordering, and partitions in one or
-//! both directions. Messages are datagrams here, which is harsher than the real streams: those lose only their last
-//! messages.
+//! both directions. Any message may be lost here, which is harsher than the real streams: they lose only the last
+//! messages before a disconnect.
 
 use std::collections::BTreeMap;
 

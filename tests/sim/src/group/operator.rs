@@ -1,5 +1,5 @@
-//! A simulated operator that adds, replaces and removes members during faults, only by writing their records. It
-//! retries each change until the reference log shows it.
+//! A simulated operator that adds, replaces and removes coordinators during faults, only by writing their records. It
+//! retries each change until it is committed.
 
 use vt_coordinator_core::{
     consensus::{member::Token, peer::Membership},
@@ -15,7 +15,7 @@ use vt_proto::{
 
 use super::network::MS;
 
-/// The interval at which the operator checks its goals.
+/// The interval at which the simulated operator checks whether its membership changes are done.
 pub(super) const LOOK_US: u64 = 60 * MS;
 /// The most machines in one run. It is small because the quorum check enumerates all their subsets.
 pub(super) const MACHINES_MAX: usize = 9;
@@ -42,12 +42,11 @@ pub(super) fn directory(id: u64, times_emptied: u64) -> String {
     format!("d{id}-{times_emptied}")
 }
 
-/// A member's network address.
 pub(super) fn address(id: u64) -> String {
     format!("host-{id}:15100")
 }
 
-/// The record of a member.
+/// The topology record of a voting coordinator with this id.
 pub(super) fn record(id: u64, directory_id: String) -> Coordinator {
     Coordinator {
         id,
@@ -101,7 +100,7 @@ pub(super) fn wanted_voters(state: &State) -> Vec<u64> {
     voters.map(|record| record.id).collect()
 }
 
-/// Whether the members in `set` can decide alone.
+/// Whether the members in `set` form a majority of the voters (old and new, during a membership change).
 pub(super) fn is_quorum(group: &Membership, set: &[u64]) -> bool {
     let majority = |voters: &[u64]| {
         let inside = voters.iter().filter(|id| set.contains(id)).count();

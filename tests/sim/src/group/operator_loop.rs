@@ -51,8 +51,8 @@ impl World {
         }
     }
 
-    /// Wipes a machine's disk (the member knows of the loss) and replaces the machine. Done only once, and only if the
-    /// others are a majority, because safety is not guaranteed after a lost quorum.
+    /// Wipes a member's disk, giving it a new directory id, and replaces the member. Done at most once, and only if the
+    /// other members are a majority, because safety is not guaranteed after a lost quorum.
     pub(super) fn wipe(&mut self, host: usize) {
         let id = self.hosts[host].id;
         let lost_before = self.hosts.iter().any(|host| host.times_emptied > 0);

@@ -72,7 +72,7 @@ impl World {
         );
     }
 
-    /// Plans a write and executes the plan. Only a refusal is confirmed with the group before the client gets it.
+    /// Plans and executes a write. Before refusing it, the leader confirms with the group that it is up to date.
     fn write(&mut self, host: usize, token: Token, request: &Request, confirmed: bool) {
         let Some(plan) = self.plan(host, request, confirmed) else {
             let status = self.hosts[host].status();

@@ -8,15 +8,15 @@ use super::{
 
 /// Writes that were on disk before the stall have been answered within this time.
 const ANSWERED_WITHIN_MS: u64 = 1_000;
-/// The further time until another member leads and acknowledges writes. It covers the next check of an idle disk, the
-/// write timeout, a failed hand-over, two elections, the clients' timeout at the old leader, and a few retries.
+/// How much longer, after `ANSWERED_WITHIN_MS`, another member may take to lead and acknowledge writes. It covers
+/// detecting the stall, a failed leadership transfer, two elections, and the clients' timeout and retries.
 const SERVES_WITHIN_MS: u64 = 4_500;
 
 impl World {
     /// Stalls this machine's disk until `until_us`.
     pub(super) fn stall_disk(&mut self, host: usize, until_us: u64) {
         self.hosts[host].disk.stalled_until_us = until_us;
-        // With this focus there are no other faults, so the time limits apply.
+        // The time limits are checked only in runs where the leader's stalled disk is the only fault.
         if self.focus == Focus::DiskOfLeader {
             let happening = SimEvent::WithoutHung { host, told: None };
             self.after(ANSWERED_WITHIN_MS * MS, happening);

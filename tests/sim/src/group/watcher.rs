@@ -1,5 +1,5 @@
-//! Simulated subscribers. Each resumes from its revision at any member, from the window of recent changes or else from
-//! a full state. Once it has caught up, it must hold exactly that member's state.
+//! Simulated subscribers to record changes. Each resumes from its revision at any member, and gets either the recent
+//! changes or a full state. Once it has caught up, it must hold exactly that member's state.
 
 use std::collections::BTreeMap;
 

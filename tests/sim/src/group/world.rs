@@ -154,7 +154,7 @@ pub(super) struct World {
     pub(super) judge: Judge,
     pub(super) focus: Focus,
     faults: Vec<Fault>,
-    /// The machines that each active fault has hit.
+    /// The indexes of the machines that each active fault affects, by fault index.
     hit: BTreeMap<usize, Vec<usize>>,
     only_faults: Option<Vec<usize>>,
     pub(super) sabotage: Option<Sabotage>,
@@ -290,7 +290,7 @@ impl World {
         }
     }
 
-    /// Keeps the first violation.
+    /// Records a failed check as the run's violation, unless there is an earlier one.
     pub(super) fn check(&mut self, result: Result<(), Violation>) {
         if let Err(violation) = result
             && self.violation.is_none()

@@ -1,4 +1,4 @@
-//! The properties that concern one server. Their numbers are those of the list in the parent module.
+//! Checks the workflow properties that concern one server. They are numbered as in the parent module's list.
 
 use std::collections::BTreeSet;
 
@@ -44,7 +44,7 @@ pub fn copies_follow_the_log(server: &Server) -> Result<(), Violation> {
     }
 }
 
-/// Checks that acknowledged writes are in the tables in use. `switched` is the side after the last RENAME TABLE.
+/// Checks that the tables in use have all acknowledged writes. `switched`: the new tables are the ones in use.
 pub fn writes_are_kept(server: &Server, switched: bool) -> Result<(), Violation> {
     let places = &server.places;
     let (used, unused) = if switched {

@@ -1,4 +1,4 @@
-//! The coordinators' records, with the production decisions. A proposal commits late, or after its leader has gone.
+//! The simulated coordinator of a workflow, using production code. A proposal may commit late, even under a new leader.
 
 use std::collections::VecDeque;
 
@@ -54,7 +54,7 @@ fn position(executed: &GtidSet) -> GtidPosition {
     }
 }
 
-/// The request that starts the scenario's workflow. It passes through the conversions of the wire, as a real one does.
+/// The request that starts the scenario's workflow. It is converted from protobuf, as a real request is.
 fn requested(scenario: Scenario) -> Kind {
     use wire::workflow::Kind::{AlterTable, MoveShards, ShardKeyspace};
     let sharding = |shards, vschema| wire::ShardKeyspace {
@@ -104,7 +104,7 @@ fn requested(scenario: Scenario) -> Kind {
 }
 
 impl Coordinator {
-    /// With two replica sets, whose primaries have `executed`, and a workflow that has just started.
+    /// Creates two replica sets, whose primaries have the GTID sets `executed`, and starts the workflow.
     pub fn new(scenario: Scenario, executed: &[GtidSet; 2]) -> Self {
         let names = (0..2).map(|it| format!("set-{it}").parse().expect("a valid name"));
         let mut own = Self {
@@ -192,7 +192,7 @@ impl Coordinator {
         let primary = epoch.map(|it| self.primary(set, it).tablet.alias);
         let record = self.state.replica_sets.get_mut(&self.sets[set]);
         let Versioned { value, revision } = record.expect("a known set");
-        // It counts as a commit, so a proposal that has read the record before is refused.
+        // Advance the record's revision as a commit would, so that proposals based on the old one are refused.
         self.state.applied += 1;
         *revision = Revision(self.state.applied);
         value.phase = epoch.map_or(SetPhase::Forming, |_| SetPhase::Stable);
@@ -225,7 +225,7 @@ impl Coordinator {
         self.health.report(at(now_ms), report);
     }
 
-    /// The report of a tablet that clones the first replica set. `generation` is that of the last order that it has.
+    /// Handles the report of a tablet that clones the first replica set. `generation` identifies its last order.
     pub fn hear_clone(
         &mut self,
         number: usize,
@@ -263,7 +263,7 @@ impl Coordinator {
             .pop()
     }
 
-    /// Of the keyspace's shards.
+    /// The MySQL schema names of the keyspace's shards.
     pub fn schemas(&self) -> Vec<String> {
         let shards = self.state.shards_in(&self.keyspace);
         shards.map(|it| it.value.schema_name()).collect()
@@ -288,7 +288,7 @@ impl Coordinator {
         format!("request-{}", self.requests)
     }
 
-    /// An operator's request, which may be refused.
+    /// Submits an operator's request for the workflow, which may be refused.
     pub fn ask(&mut self, action: WorkflowAction, now_ms: u64, delay_ms: u64) {
         let request = workflows::Request {
             name: "1".to_owned(),

@@ -1,4 +1,4 @@
-//! A model of the engine that runs one statement at a time, so that writes and faults come between any two of them.
+//! A model of the copy engine. It runs one statement at a time, so that writes and faults can come between any two.
 
 use std::collections::{BTreeSet, VecDeque};
 
@@ -23,7 +23,7 @@ enum Statement {
     Create(String, Option<Rows>),
     Drop(String),
     Save(State),
-    /// Begins a transaction, with or without the next chunk, and deletes the changed rows from the copies.
+    /// Begins a transaction that deletes changed rows from the copies. `true`: it also copies the next chunk.
     ReadLog(bool),
     /// Reads the sharding keys. The rows may change before they are inserted.
     ChooseShards,
@@ -227,7 +227,7 @@ impl Engine {
         });
         self.report.diff = state.diff;
         if is_copied {
-            // A requested diff needs no work here, because property 1 compares the tables after every commit.
+            // A requested comparison of the tables needs no work: the simulation compares them after each commit.
             state.diff = order.diff;
         }
         self.copy(!is_copied);

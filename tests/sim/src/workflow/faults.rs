@@ -27,11 +27,11 @@ pub enum Fault {
     OpenTransaction,
 }
 
-/// Faults with their lengths in milliseconds.
+/// The faults to inject in a run, each with its duration in milliseconds.
 #[derive(Default)]
 pub struct Schedule {
     pub count: usize,
-    /// These wait for a dangerous moment, such as a held lock.
+    /// Faults that are delayed until a critical moment, such as while the tables are locked.
     waiting: Vec<(Fault, u64)>,
     timed: BTreeMap<u64, (Fault, u64)>,
 }
@@ -66,7 +66,7 @@ impl Schedule {
         schedule
     }
 
-    /// The fault that happens now, and its replica set. `exposed` is a replica set that is in a dangerous moment.
+    /// The fault to inject now, and its replica set. `exposed`: a set at a critical moment, as in a cut-over.
     pub fn due(
         &mut self,
         now_ms: u64,
@@ -87,7 +87,7 @@ pub fn request(workflow: &Workflow, now_ms: u64, random: &mut Random) -> Option<
     use Action::*;
     let end = if workflow.switched { Complete } else { Cancel };
     let is_late = now_ms >= FAULTS_END_MS;
-    // Giving up after a failed switch provokes the most races.
+    // Ending a workflow right after a failed cut-over provokes the most races.
     let is_impatient = workflow.failed_switches > 0 && workflow.phase == Phase::Running;
     match random.between(0, 999) {
         0..20 if is_late => Some(end),

@@ -1,5 +1,5 @@
-//! The main loop for a move: two replica sets with their processes, the tablets of a clone, routers with their writers,
-//! an operator, and faults. The numbers of the checks are those of the list in the parent module.
+//! The main loop that simulates moving data between two replica sets, with their copy processes, cloning tablets,
+//! routers, writers, an operator and faults. The checks are numbered as in the parent module's list.
 
 mod clones;
 mod process;
@@ -44,7 +44,7 @@ struct World<'a> {
     primaries: [Primary; 2],
     /// The tablets of the second replica set, while it has no primary because they clone the first.
     clones: Vec<CloningTablet>,
-    /// What follows from the records.
+    /// The current routing according to the coordinator's records; a router's own copy may be older.
     published: Routing,
     /// Each router's routing, and the time until which it receives no updates.
     routers: [(Routing, u64); ROUTERS],
@@ -180,7 +180,7 @@ impl<'a> World<'a> {
         let exposed = if self.coordinator.workflow().phase == Phase::Switching {
             Some(self.random.between(0, 1) as usize)
         } else {
-            // The clones stop, perhaps with a transaction that a failover can still take back.
+            // Critical moment: the clones may stop at an unacknowledged transaction, which a failover can lose.
             let (server, moved) = (
                 &self.primaries[0].server,
                 self.coordinator.workflow().as_move(),
@@ -225,7 +225,7 @@ impl<'a> World<'a> {
     /// Handles the operator's request, the leader's step and its messages. Every message arrives eventually.
     fn lead(&mut self) {
         let (now_ms, delay_ms) = (self.now_ms, self.random.between(0, 4) * TICK_MS);
-        // The API passes a request on only when every router has confirmed the last switch.
+        // The admin API forwards a request only after every router has confirmed the workflow's last cut-over.
         let switches = self.published.switches;
         let is_confirmed = self.routers.iter().all(|it| it.0.switches == switches);
         let action = request(self.coordinator.workflow(), now_ms, &mut self.random);
@@ -347,7 +347,7 @@ impl<'a> World<'a> {
             down_until_ms,
             ..
         } = &mut self.primaries[home];
-        // Safety must not depend on routers, so in every other run they hold nothing.
+        // Safety must not depend on routers holding writes during a cut-over, so with odd seeds they do not.
         let holds = holds && self.plan.seed.is_multiple_of(2);
         if holds || down_until_ms.is_some() || server.waiting.is_some() {
             return Ok(());

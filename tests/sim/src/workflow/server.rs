@@ -1,4 +1,4 @@
-//! A model of a primary with one table: its schemas, its binary log, one lock, and the engine's state table.
+//! A model of a primary with one table: its schemas, binary log, table lock, and the copy engine's state table.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -28,7 +28,7 @@ pub struct State {
     pub diff: u32,
 }
 
-/// A transaction of an application: the new rows by their keys, where None deletes.
+/// An application's transaction: the new row for each key, where `None` deletes the row.
 #[derive(Clone, Debug)]
 pub struct Write {
     pub id: u64,
@@ -45,7 +45,7 @@ pub struct Server {
     /// The log's last transaction awaits a replica's acknowledgement. It is not visible yet; a failover may lose it.
     pub has_unacknowledged: bool,
     pub is_locked: bool,
-    /// A client's open transaction blocks the lock until this time.
+    /// Until this time, a client's open transaction prevents locking the tables for the cut-over.
     pub blocked_until_ms: u64,
     /// The expected rows: the result of all acknowledged writes.
     pub truth: Rows,
@@ -156,7 +156,7 @@ impl Server {
         }
     }
 
-    /// Executes the RENAME TABLE that the production engine generates for a switch.
+    /// Executes the RENAME TABLE with which the production copy engine swaps the old and new tables.
     pub fn rename(&mut self) {
         let tables = |homes: &[String]| vec![vec![TABLE.to_owned()]; homes.len()];
         let (old, new) = (&self.places.old_homes, &self.places.new_homes);

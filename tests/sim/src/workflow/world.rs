@@ -1,4 +1,4 @@
-//! The main loop: primaries with their engines, routers with their writers, an operator, and faults.
+//! The main loop of the workflow simulation: primaries with copy engines, routers with writers, an operator, faults.
 
 use vt_proto::workflow::Workflow;
 use vt_workflow::Places;
@@ -24,7 +24,7 @@ struct Primary {
     engine: Engine,
     order: Option<Workflow>,
     epoch: u64,
-    /// Whether the tables are switched, according to the RENAME statements that have run.
+    /// Whether the new tables are the ones in use, according to the RENAME TABLE statements that have run.
     switched: bool,
     /// The schemas that the unacknowledged write went to.
     written: Vec<String>,

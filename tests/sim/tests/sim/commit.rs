@@ -1,6 +1,6 @@
 //! Runs simulated atomic commits, and simulations that are broken on purpose.
 //!
-//! `VT_COMMIT_SEEDS`, `VT_COMMIT_FIRST` and `VT_COMMIT_SEED` select other seeds: see [`vt_sim::stories`].
+//! `VT_COMMIT_SEEDS`, `VT_COMMIT_FIRST` and `VT_COMMIT_SEED` select other seeds: see [`vt_sim::runs`].
 
 use vt_sim::{
     commit::{Plan, Sabotage, Seen},

@@ -1,7 +1,7 @@
 //! Runs simulated clusters: first the seeds that once failed, then many others, and simulations that are broken on
 //! purpose.
 //!
-//! `VT_SIM_SEEDS`, `VT_SIM_FIRST` and `VT_SIM_SEED` select other seeds: see [`vt_sim::stories`].
+//! `VT_SIM_SEEDS`, `VT_SIM_FIRST` and `VT_SIM_SEED` select other seeds: see [`vt_sim::runs`].
 
 use vt_sim::{
     failover::{Focus, Plan, Sabotage, Seen},
@@ -12,12 +12,12 @@ const SEEDS: Seeds = Seeds {
     variables: "VT_SIM",
     usual: 20,
 };
-/// Each sabotage must be detected within this many seeds.
+/// Each deliberately injected bug must be detected within this many seeds.
 const SABOTAGE_SEEDS_MAX: u64 = 400;
-/// The number of seeds per focus that must pass without sabotage.
+/// How many seeds must pass for each fault mix (`Focus`) when no bug is injected.
 const FOCUS_SEEDS: u64 = 25;
 
-/// Returns a function that builds a seed's plan with this focus.
+/// Returns a function that builds the simulation plan for a seed, with the fault mix `focus`.
 fn with(focus: Focus) -> impl Fn(u64) -> Plan + Copy {
     move |seed| Plan {
         focus,
@@ -25,7 +25,7 @@ fn with(focus: Focus) -> impl Fn(u64) -> Plan + Copy {
     }
 }
 
-/// Sums a counter over the first 20 runs of a focus, so that tests can check that the faults really occurred.
+/// Sums a counter over the first 20 seeds of a fault mix, so that tests can check that the faults occurred.
 fn seen(focus: Focus, what: impl Fn(Seen) -> usize) -> usize {
     let stories = (1..=20).map(with(focus));
     stories.map(|simulation| what(tell(&simulation).seen)).sum()
@@ -82,10 +82,10 @@ fn each_sabotage_is_detected_by_a_checker() {
     }
 }
 
-/// Runs the focuses of the sabotage test without any sabotage.
+/// The fault mixes that are used to detect injected bugs must pass when no bug is injected.
 #[test]
 #[ignore = "make long SUITE=sim"]
-fn every_focus_passes_without_sabotage() {
+fn every_fault_mix_passes_when_no_bug_is_injected() {
     for focus in [
         Focus::Disconnection,
         Focus::Backlog,
@@ -108,7 +108,7 @@ fn writes_resume_on_another_tablet_when_the_primarys_disk_fails() {
     );
 }
 
-/// No primary is deposed unless something died, hung or was cut off. The checker of deposed primaries verifies it.
+/// A primary may be replaced only if something died, hung or was cut off; slowness alone is no reason.
 #[test]
 fn slow_hosts_and_links_cause_no_failover() {
     SEEDS.hold(1, with(Focus::Slow));
@@ -157,7 +157,7 @@ fn a_reinstalled_host_is_not_trusted_until_it_has_caught_up() {
     SEEDS.hold(2, with(Focus::Reinstallation));
 }
 
-/// The readers never disconnect, so a failover would wait forever if agents did not kill them.
+/// Idle clients whose locks block the applier never disconnect, so agents must kill them for a failover to end.
 #[test]
 fn idle_readers_block_no_failover() {
     runs::hold(1..=FOCUS_SEEDS, with(Focus::Readers));

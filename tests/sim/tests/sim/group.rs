@@ -1,7 +1,7 @@
 //! Runs simulated coordinator groups: first the seeds that once failed, then many others, and simulations that are
 //! broken on purpose.
 //!
-//! `VT_GROUP_SEEDS`, `VT_GROUP_FIRST` and `VT_GROUP_SEED` select other seeds: see [`vt_sim::stories`].
+//! `VT_GROUP_SEEDS`, `VT_GROUP_FIRST` and `VT_GROUP_SEED` select other seeds: see [`vt_sim::runs`].
 
 use vt_sim::{
     group::{Focus, Plan, Sabotage},
@@ -12,7 +12,7 @@ const SEEDS: Seeds = Seeds {
     variables: "VT_GROUP",
     usual: 60,
 };
-/// Each sabotage must be detected within this many seeds. The rarest, a lost vote, shows in 18 of 1,000.
+/// Each injected bug must be detected within this many seeds. The rarest, a lost vote, shows in 18 of 1,000.
 const SABOTAGE_SEEDS_MAX: u64 = 1_000;
 
 #[test]

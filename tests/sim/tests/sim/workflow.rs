@@ -1,6 +1,6 @@
 //! Runs simulated workflows, and simulations that are broken on purpose.
 //!
-//! `VT_WORKFLOW_SEEDS`, `VT_WORKFLOW_FIRST` and `VT_WORKFLOW_SEED` select other seeds: see [`vt_sim::stories`].
+//! `VT_WORKFLOW_SEEDS`, `VT_WORKFLOW_FIRST` and `VT_WORKFLOW_SEED` select other seeds: see [`vt_sim::runs`].
 
 use vt_sim::{
     runs::{Seeds, failing, hold, tell},
@@ -81,7 +81,7 @@ fn each_sabotage_is_detected_by_its_check() {
 }
 
 #[test]
-fn reshardings_and_moves_reach_the_dangerous_moments() {
+fn resharding_and_move_runs_cover_cut_overs_faults_under_lock_and_stale_routing() {
     for scenario in [RESHARDINGS, MOVES].concat() {
         let all = Vec::from_iter((1..=20).map(|it| tell(&Plan::of(it).running(scenario)).seen));
         let sum = |count: fn(&Seen) -> usize| all.iter().map(count).sum::<usize>();

@@ -22,18 +22,18 @@ use crate::bench::{
     client::ApiEndpoint,
 };
 
-/// Real agents time out after a second. Here thousands share one thread and machine, so most delays are in the
-/// benchmark and not in the coordinator.
+/// The timeout of a simulated agent. Real agents use one second, but here thousands share one thread, so most delays
+/// come from the benchmark and not from the coordinator.
 const PATIENCE: Duration = Duration::from_secs(20);
 /// The interval between keep-alive pings on an idle connection, as in a real agent.
 const KEEPALIVE: Duration = Duration::from_secs(1);
 /// The most reports in flight, as in a real agent.
 const OUTBOX_MAX: usize = 16;
-/// The pause between connection attempts: the middle of a real agent's range between two rounds over the members.
+/// The pause between connection attempts: the average of a real agent's pause after it has tried every coordinator.
 const PAUSE: Duration = Duration::from_millis(200);
-/// Transactions of a primary between two reports.
+/// How many transactions a simulated primary commits between two reports.
 const TRANSACTIONS: u64 = 10;
-/// Former servers in each GTID set, to give it the length that is typical after a few years.
+/// The number of former servers' UUIDs in each GTID set, which gives it a length typical after a few years.
 const FORMER_SERVERS: usize = 3;
 
 /// What all agents of a run share.
@@ -43,9 +43,9 @@ pub struct Fleet {
     pub period: Duration,
     /// The number of transactions that each tablet has written as primary.
     transactions: Vec<AtomicU64>,
-    /// Agents whose stream is open and was answered.
+    /// The number of agents whose stream to the coordinator is open and has been answered.
     pub attached: AtomicUsize,
-    /// Tablets that are an open primary.
+    /// The number of tablets that are primaries and accept writes.
     pub primaries: AtomicUsize,
     /// The number of streams that ended after they had been established.
     pub lost: AtomicU64,

@@ -114,7 +114,7 @@ impl Board {
     }
 }
 
-/// Counts a router if its update has the expected epoch. `done` is the number of the last target that it reached.
+/// Counts a router as up to date if `update` has the awaited epoch. `done` prevents counting it twice.
 fn look(board: &Board, update: wire::RoutingUpdate, done: &mut u64) -> anyhow::Result<()> {
     let sets = match update.update.context("an update without contents")? {
         Update::Full(body) => wire::RoutingSnapshot::decode(body)?.replica_sets,

@@ -15,7 +15,7 @@ use crate::chaos::{
     testbed::EVERYTHING,
 };
 
-/// Delays that hit the steps of a failover, which takes some hundred milliseconds.
+/// Delays in ms that make a second fault hit different steps of a failover, which takes a few hundred ms.
 const STEPS_MS: &[u64] = &[0, 50, 100, 200, 350, 600];
 
 pub const ROWS: &[Row] = &[
@@ -141,7 +141,7 @@ pub const ROWS: &[Row] = &[
         ],
     )
     .swept(STEPS_MS)
-    // If both die at once, too few tablets answer for a failover, and the same primary restarts.
+    // If the primary and the candidate die at once, too few tablets answer, and the same primary restarts.
     .epochs(0, 3)
     .gap(6_000),
     row(

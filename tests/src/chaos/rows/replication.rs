@@ -21,7 +21,7 @@ pub(super) const ERRANT: &[&str] = &[
      FROM performance_schema.replication_connection_status WHERE channel_name = '' AND service_state <> 'OFF'",
 ];
 
-/// Waiting commits then return OK unacknowledged, and are lost if the host is. So a soak test runs this scenario alone.
+/// Disables semi-sync: waiting commits return OK unreplicated, and a second fault could lose them in a soak test.
 const SEMI_SYNC_OFF: &[&str] = &["SET GLOBAL rpl_semi_sync_source_enabled = 0"];
 
 pub const ROWS: &[Row] = &[
@@ -114,8 +114,8 @@ pub const ROWS: &[Row] = &[
     // The last write may be acknowledged only by the replica that cannot apply it; then only the primary has it.
     .epochs(0, 1)
     .gap(3_000)
-    // The missing row is noticed only when a write touches it, so a fault that keeps that write from the replica leaves
-    // it diverged forever. The clone that repairs it runs at most once in ten minutes.
+    // Run alone: the replica notices its missing row only when a write touches it, and another fault could hide that
+    // write. Run once: the clone that repairs the replica runs at most every ten minutes.
     .alone()
     .once(),
     row(

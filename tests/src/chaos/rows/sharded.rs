@@ -12,7 +12,7 @@ use crate::chaos::{
     },
 };
 
-// The bounds are wider than those of scenarios 1 and 7: twice as many servers share the CPUs.
+// The time limits are longer than in the unsharded scenarios 1 and 7: twice as many servers share the CPUs.
 pub const ROWS: &[Row] = &[
     row(
         "83",

@@ -19,9 +19,9 @@ pub enum Answer {
     Acknowledged,
     /// The write certainly did not commit.
     Refused,
-    /// Error 9014.
+    /// The write committed on only some of its replica sets (error 9014).
     PartlyCommitted,
-    /// Error 9001, a broken connection or a timeout.
+    /// The write may or may not have committed: error 9001, a broken connection or a timeout.
     Unknown,
 }
 
@@ -45,7 +45,7 @@ pub fn violations(writes: &[Write], rows: &Rows) -> Vec<String> {
         let is_allowed = match answer {
             Answer::Acknowledged => found.len() == sets.len(),
             Answer::Refused => found.is_empty(),
-            // The other COMMIT may have succeeded too, with its answer lost.
+            // At least one row must exist. Both may, if the failed COMMIT took effect and its response was lost.
             Answer::PartlyCommitted => !found.is_empty(),
             Answer::Unknown => true,
         };
@@ -85,7 +85,7 @@ mod tests {
 
     #[test]
     fn a_half_committed_write_is_allowed_only_after_error_9014_or_an_unknown_outcome() {
-        // Whether no row, one row and both rows are allowed.
+        // For each outcome: whether it is valid to find none, one or both of the write's two rows.
         for (answer, allowed) in [
             (Answer::Acknowledged, [false, false, true]),
             (Answer::Refused, [true, false, false]),

@@ -20,7 +20,7 @@ use super::{
 };
 use crate::{chaos::Set, cluster::login::Login};
 
-/// The replica sets of each writer. Pairs go in both orders, so that either set may be the one that commits last.
+/// The replica sets that each writer writes to. Pairs come in both orders, so that either set may commit last.
 const WRITERS: [&[Set]; 6] = [
     &[Set::Main],
     &[Set::Second],
@@ -29,7 +29,7 @@ const WRITERS: [&[Set]; 6] = [
     &[Set::Second, Set::Main],
     &[Set::Second, Set::Main],
 ];
-/// Longer than a router holds a statement, so that its error is seen.
+/// Longer than a router holds a statement during a failover, so that the client sees the router's error.
 const STATEMENT_TIMEOUT: Duration = Duration::from_secs(20);
 /// The pause after each write, because six servers share the CPUs.
 const WRITE_PAUSE: Duration = Duration::from_millis(5);

@@ -56,7 +56,7 @@ pub async fn store_away(stage: &mut Stage) -> Done {
 
 pub async fn segments_removed(stage: &mut Stage) -> Done {
     let folder = store(stage).await?;
-    // Only binlog segments after the newest backup count. One is closed each second while an application writes.
+    // Write for some seconds to archive binlog segments (one per second) that are newer than the last backup.
     for _ in 0..8 {
         stage.sql("INSERT INTO t VALUES ()").await?;
         sleep(Duration::from_secs(1)).await;

@@ -108,7 +108,7 @@ pub async fn short_certificate(stage: &mut Stage) -> Done {
     told
 }
 
-/// The programs keep their last usable certificates, so the agent still finds a new leader.
+/// Truncates certificate files. The programs keep their last usable ones, so the agent still finds a new leader.
 pub async fn broken_certificate(stage: &mut Stage) -> Done {
     let issued = stage.cluster.dir().join("pki/issued");
     let mut wholes = Vec::new();

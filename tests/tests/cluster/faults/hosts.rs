@@ -20,7 +20,7 @@ fn switch_off(stage: &Stage, alias: &str) -> Done {
         .try_for_each(kill_now)
 }
 
-/// The primary's mysqld keeps serving, so no alert pages.
+/// Kills only the primary's agent. Its mysqld keeps serving, so no paging alert may fire.
 pub async fn agent_of_the_primary_gone(stage: &mut Stage) -> Done {
     kill_now(stage.agent(&stage.primary()).pid)?;
     stage.is_told().await

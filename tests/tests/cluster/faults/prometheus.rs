@@ -35,7 +35,7 @@ pub fn rules() -> std::io::Result<String> {
     fs::read_to_string(root().join("docs/alerts.yml"))
 }
 
-/// The number of scrapes that outlasts the `for` of these alerts, and of all paging alerts.
+/// How many scrapes it takes to outlast the longest `for:` duration among `alerts` and all paging alerts.
 fn repeats(alerts: &str) -> anyhow::Result<usize> {
     let mut longest_s = 0;
     for rule in rules()?.split("- alert: ").skip(1) {
@@ -50,7 +50,7 @@ fn repeats(alerts: &str) -> anyhow::Result<usize> {
     Ok(longest_s / STEP.as_secs() as usize + 2)
 }
 
-/// Scrapes until it is dropped.
+/// A stand-in for Prometheus, which scrapes the programs' metrics until it is dropped.
 pub struct Prometheus {
     scrapes: watch::Receiver<Vec<Scrape>>,
     began_s: f64,
@@ -58,7 +58,7 @@ pub struct Prometheus {
 }
 
 impl Prometheus {
-    /// Returns after the first scrape.
+    /// Starts scraping the metrics of these processes, and returns after the first scrape.
     pub async fn start(processes: Vec<Process>) -> anyhow::Result<Self> {
         let (rules, (all, mut scrapes)) = (Arc::new(rules()?), watch::channel(Vec::new()));
         let mut scraping = JoinSet::new();
@@ -156,7 +156,7 @@ impl Prometheus {
     }
 }
 
-/// The series of one program that the rules name, with the labels that docs/monitoring.md gives its target.
+/// Scrapes one program for the series that the alert rules use, adding the target labels of docs/monitoring.md.
 async fn scrape(process: Process, rules: Arc<String>) -> Scrape {
     let target = match process.tablet {
         Some(_) => format!(

@@ -139,7 +139,7 @@ pub async fn primary_dies_again_and_again(stage: &mut Stage) -> Done {
 }
 
 pub async fn unacknowledged_writes(stage: &mut Stage) -> Done {
-    // This helper of `lost_rows` pauses all agents for a while, so discard the scrapes from that time.
+    // `lose_and_return` pauses all agents for a while, so discard the metrics scraped during that time.
     lose_and_return(&stage.cluster).await?;
     stage.begin_anew().await?;
     stage.is_told().await

@@ -59,7 +59,7 @@ impl Stage {
         Ok(())
     }
 
-    /// Discards the scrapes so far.
+    /// Discards the metrics scraped so far, and restarts scraping for the current fault.
     pub async fn begin_anew(&mut self) -> Done {
         let (fault, _) = self.fault.take().context("a fault")?;
         self.begin(fault).await
@@ -93,7 +93,7 @@ impl Stage {
                 println!("     {id}: {}. {}.", it.sentence, it.next_step);
             }
         }
-        // Check twice in a row, because repeating the last scrape would also prolong a transient state.
+        // Require two passes in a row: each check extends the last scrape in time, even if its state is transient.
         let (began, mut right) = (Instant::now(), 0);
         while right < 2 {
             match prometheus.fires(fault.alerts).await {

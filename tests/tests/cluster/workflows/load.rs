@@ -27,15 +27,15 @@ const TABLES: [&str; 3] = [
 ];
 const DUPLICATE: u16 = 1062;
 const DEADLOCK: u16 = 1213;
-/// The number of frequently changed rows in the first and in the last chunk.
+/// The number of frequently changed rows at each end of the table's id range.
 const HOT_ROWS: u64 = 12;
 /// Writers pause so as not to use all CPU of a small machine: replicas would lag, and the copy waits for them.
 const TRANSACTION_PAUSE: Duration = Duration::from_millis(20);
 const LEDGER_PAUSE: Duration = Duration::from_millis(40);
 
-/// Just enough for ALTER TABLE to count a table as large.
+/// A row count just high enough for ALTER TABLE to treat a table as large.
 pub const LARGE: u64 = 21_000;
-/// Enough rows for several chunks.
+/// The row count of a small table: still enough for a copy in several chunks.
 pub const SMALL: u64 = 5_000;
 
 /// The number of rows in the table `item`: `VT_WORKFLOW_ROWS`, or else `usual`.
@@ -98,7 +98,7 @@ pub async fn fill(login: &Login, keyspace: &str, rows: u64) -> anyhow::Result<()
     Ok(())
 }
 
-/// Changes every row of the tables with unusual values and keys, so that the engine has to find each by the binary log.
+/// Updates every row of the tables with unusual values and keys, so that the copy must follow each in the binary log.
 pub async fn touch_all(login: &Login, keyspace: &str) -> anyhow::Result<()> {
     let mut session = login.connect(Some(keyspace)).await?;
     session.query_drop(SESSION).await?;

@@ -157,7 +157,7 @@ pub async fn problems_are_listed(shop: &Shop<'_>) -> anyhow::Result<()> {
     shop.has_schemas(1).await
 }
 
-/// Runs `vtctl workflow COMMAND` between the two statements by which WordPress counts posts.
+/// Checks that FOUND_ROWS() still works if a workflow command runs after SQL_CALC_FOUND_ROWS, as used by WordPress.
 async fn found_rows_survive(shop: &Shop<'_>, command: &str) -> anyhow::Result<()> {
     let mut session = shop.session().await?;
     let all: Option<u64> = session.query_first("SELECT COUNT(*) FROM sample").await?;
@@ -229,7 +229,7 @@ pub async fn survives_faults_and_returns(shop: &Shop<'_>) -> anyhow::Result<load
             .is_some_and(|it| it.contains("a workflow switched"))
             && !reader.text()?.contains("commerce$")
     );
-    // This is the statement that a router with the old routing would send.
+    // A write to the old unsharded table, as a router with stale routing would send it, must fail.
     fails(
         shop.admin()
             .await?
@@ -265,7 +265,7 @@ pub async fn nothing_is_lost(shop: &Shop<'_>, load: load::Load) -> anyhow::Resul
     shop.has_schemas(SHARDS).await
 }
 
-/// `unsharded` is a position from before the load began.
+/// Restores the keyspace to `unsharded`, a position from before it was sharded, and to the present; checks both.
 pub async fn the_past_is_restored(shop: &Shop<'_>, unsharded: &str) -> anyhow::Result<()> {
     let admin = &shop.cluster.routers().await?[0];
     for (keyspace, name) in [(KEYSPACE, "past"), (load::WITNESS, "past_witness")] {

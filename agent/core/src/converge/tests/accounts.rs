@@ -73,7 +73,7 @@ fn every_tablet_creates_the_other_tablets_accounts_once_per_mysqld_run() {
     }
 }
 
-/// Otherwise a deleted tablet could be the only one to acknowledge a write, and a failover would not ask it.
+/// Without the update, a deleted tablet could be a write's only acker, and a failover would not ask it.
 #[test]
 fn a_primary_does_not_open_before_its_replication_accounts_are_updated() {
     let mut host = primary();

@@ -59,7 +59,7 @@ fn an_acker_is_not_cloned() {
     ]);
 }
 
-/// Failovers already ignore this acker, so a clone loses nothing. Without it, a set of two never acknowledges again.
+/// Failovers already ignore this acker, so a clone loses nothing. With two tablets, no other could acknowledge.
 #[test]
 fn an_acker_that_has_lost_its_data_is_cloned() {
     let mut host = Host::replica();
@@ -137,7 +137,7 @@ fn a_clone_is_recorded_on_disk_before_any_data_are_replaced() {
     ]);
 }
 
-/// Each attempt opens and closes the server, and those successful actions clear the usual record of a failure.
+/// Each clone attempt also toggles read-only, and that success clears the usual record of the last failure.
 #[test]
 fn a_failed_clone_is_not_retried_immediately() {
     let mut host = Host::replica();

@@ -108,7 +108,7 @@ fn a_new_tablet_counts_as_intact_while_its_replica_set_has_had_no_primary() {
     assert_eq!(host.step().action, Some(Action::StartMysqld));
 }
 
-/// For example, the data were replaced by an older snapshot of the volume.
+/// This happens, for example, if the data volume is replaced by an older snapshot.
 #[test]
 fn data_replaced_by_an_older_copy_are_recorded_as_in_doubt() {
     let mut host = Host::replica();

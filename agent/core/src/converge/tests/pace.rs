@@ -1,4 +1,4 @@
-//! Tests which steps a replica postpones while more urgent tablets go first, and what it does when nothing is urgent.
+//! Tests that a non-acker lets the ackers connect first, and that a switchover candidate prepares in advance.
 
 use super::{
     table::{
@@ -8,7 +8,7 @@ use super::{
     *,
 };
 
-/// A former primary that is read-only, has all kept transactions, and must replicate from port 2 as a non-acker.
+/// A read-only former primary with no missing transactions, told to replicate from port 2 as a non-acker.
 fn handed_over() -> Host {
     let mut host = Host::primary();
     let mut goal = replica_goal();

@@ -325,7 +325,7 @@ fn a_generation_is_persisted_before_a_demotion_and_otherwise_when_idle() {
     check("in time", &promise(4), &open);
 }
 
-/// Only a row written for the current desired state confirms it; one written for an older state does not.
+/// The acknowledged write that the coordinator asks for must be made anew for each desired state.
 #[test]
 fn a_confirmation_row_counts_only_for_the_desired_state_that_requested_it() {
     let mut goal = primary_goal();
@@ -368,9 +368,9 @@ fn a_confirmation_row_counts_only_for_the_desired_state_that_requested_it() {
     assert_eq!(host.claims().confirmed, None, "nobody asks any more");
 }
 
-/// An acker of an open primary that is told to stop persists that before it claims to have stopped acknowledging.
+/// An acker that is told to stop acknowledging persists the order before it reports having stopped.
 #[test]
-fn an_acker_claims_to_be_stopped_only_after_persisting_and_stopping_its_io_thread() {
+fn an_acker_reports_stopped_only_after_persisting_the_order_and_stopping_its_io_thread() {
     let mut host = Host::replica();
     host.desired.generation = Generation(21);
     host.desired.goal = Goal::Revoke;

@@ -124,7 +124,7 @@ fn the_extra_row_is_written_again_after_a_failure_or_a_mysqld_restart() {
     check("another life", &Do(Action::StartWork(expected)), &host);
 }
 
-/// While the epoch's first row waits, the primary is not open, so no application write could release it.
+/// While the epoch's first write waits for an ack, applications cannot write, so none of their acks releases it.
 #[test]
 fn an_extra_row_is_written_if_the_epochs_first_row_is_not_acknowledged() {
     let mut host = stuck();

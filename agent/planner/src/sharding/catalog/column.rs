@@ -89,8 +89,8 @@ impl ColumnKind {
 }
 
 impl Column {
-    /// Whether IGNORE or a non-strict `sql_mode` would store NULL as a value with another hash. Vindexes hash NULL like
-    /// ''.
+    /// Whether IGNORE or a non-strict `sql_mode` would replace NULL by a value that belongs in another shard. Vindexes
+    /// hash NULL like ''.
     pub(crate) fn converts_null(&self) -> bool {
         !self.is_nullable
             && !matches!(

@@ -13,7 +13,7 @@ use vt_sql::{
     },
 };
 
-/// The current schema for these queries, so that SHOW CREATE VIEW qualifies every table with its schema.
+/// The current database for reading views, so that SHOW CREATE VIEW qualifies every table with its schema.
 pub const NEUTRAL_SCHEMA: &str = "information_schema";
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]

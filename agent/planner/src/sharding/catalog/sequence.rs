@@ -2,7 +2,7 @@
 
 use std::ops::RangeInclusive;
 
-/// The routers' counters for AUTO_INCREMENT, in the last shard. Each layout has its own, so it is never copied or moved.
+/// The table of AUTO_INCREMENT counters, in the last shard. Each set of shards has its own, so it is never copied.
 pub const COUNTER_TABLE: &str = "_vitrail_sequences";
 pub const COUNTER_COLUMNS: &str = "(name VARBINARY(256) PRIMARY KEY, next_id BIGINT UNSIGNED NOT NULL, leased_until DATETIME(6)) ENGINE = InnoDB";
 
@@ -47,7 +47,7 @@ impl IdSpacing {
     }
 }
 
-/// The numbers that a sequence gave for the rows of an INSERT. LAST_INSERT_ID() is the first of them whose row is inserted.
+/// The ids that a sequence gave an INSERT's rows. LAST_INSERT_ID() is the first one whose row is inserted.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NewIds {
     pub ids: RangeInclusive<u64>,

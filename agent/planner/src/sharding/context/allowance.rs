@@ -1,7 +1,7 @@
-//! Limits what planning one statement may take: memory, tables and levels of queries.
+//! Limits the memory, tables and query nesting that planning one statement may use.
 //!
-//! Memory is claimed by estimate before it is used. A limit that is reached refuses the whole statement, even where a
-//! rule would take the error for "this rule does not apply".
+//! Memory is reserved by estimate before it is used. Reaching a limit refuses the whole statement, even inside an
+//! optional rewrite that would otherwise ignore the error.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -20,14 +20,14 @@ use crate::sharding::refusal::Refusal;
 
 /// The estimated memory per token, for the parse tree and what the planner derives from it.
 const BYTES_PER_TOKEN: usize = 64;
-/// A text that the planner reads or writes is copied about once more on its way to a server.
+/// SQL text counts twice in memory estimates, because it is copied about once more on its way to a server.
 const COPIES: usize = 2;
 /// Memory up to this size needs no reservation, so ordinary statements never touch the budget that all sessions share.
 const FREE_BYTES: usize = 1 << 20;
 
 pub struct Allowance<'a> {
     catalog: &'a dyn Catalog,
-    /// Of the texts that are being planned: the current one, and those that it is nested in.
+    /// The memory for the SQL texts being planned: the current one, and those that it is nested in.
     parsed_bytes: Cell<usize>,
     /// The memory for the SQL generated for servers, which is kept until the statement ends.
     written_bytes: Cell<usize>,
@@ -87,7 +87,7 @@ impl<'a> Allowance<'a> {
         self.hold()
     }
 
-    /// Collects nested statements, if there is room for all of them. The room is given back for the texts that they become.
+    /// Collects nested statements, failing if they exceed the memory limit. Their reservation is then released.
     pub fn collect(
         &self,
         texts: impl IntoIterator<Item = Vec<u8>>,
@@ -103,8 +103,8 @@ impl<'a> Allowance<'a> {
         self.refusal.borrow().is_some()
     }
 
-    /// Generates SQL and reserves its memory, for a caller that cannot fail. Over a limit it is empty, and
-    /// [`Self::finish`] fails.
+    /// Generates SQL and reserves its memory, for a caller that cannot fail. Over a limit it returns an empty text, and
+    /// [`Self::finish`] fails later.
     pub fn text(&self, write: impl FnOnce() -> Vec<u8>) -> Vec<u8> {
         if self.is_exceeded() {
             return Vec::new();

@@ -16,19 +16,19 @@ pub struct QuestionLog<'a> {
     answers: &'a Answers,
     /// For each question in `answers`, how many of its answers this run of the planner has used.
     used: Vec<Cell<usize>>,
-    /// The same for [`Answers::returned`].
+    /// How many row counts of earlier attempts ([`Answers::returned`]) this run of the planner has used.
     attempts: Cell<usize>,
     count: Cell<usize>,
     /// The first question that has no answer yet.
     open: RefCell<Option<Question>>,
-    /// This and the next three become the fields of [`crate::sharding::Plan`] with the same names.
+    /// The names of the passes that acted. Like the next three fields, it is copied to [`crate::sharding::Plan`].
     pub passes: RefCell<Vec<&'static str>>,
     pub new_ids: RefCell<Option<NewIds>>,
     pub has_sequence: Cell<bool>,
     pub reads_clock: Cell<bool>,
     /// Steps to append to the write's plan, whatever that plan is.
     pub last_steps: RefCell<Vec<WriteStep>>,
-    /// See [`crate::sharding::Plan::rows_expected`].
+    /// Set if the plan is only correct when it returns this many rows; see [`crate::sharding::Plan::rows_expected`].
     pub rows_expected: Cell<Option<u64>>,
     /// The scatter statistics of the client's original statement, which is routed first.
     pub scatter: RefCell<Option<Scatter>>,
@@ -62,7 +62,7 @@ impl<'a> QuestionLog<'a> {
         Refusal::Unanswered
     }
 
-    /// How many questions this run has asked, without those for the catalog.
+    /// How many questions this run of the planner has asked, not counting those for table definitions.
     pub fn count(&self) -> usize {
         self.count.get()
     }
@@ -74,7 +74,7 @@ impl<'a> QuestionLog<'a> {
         }
     }
 
-    /// A question that `repeats` always gets its first answer. Any other needs a new answer each time it is asked.
+    /// Looks up a question's answer. With `repeats` the first answer is reused; otherwise each call needs a new one.
     fn ask(&self, question: Question, repeats: bool) -> Result<&'a Answer, Refusal> {
         self.count.update(|it| it + 1);
         let found = self.answers.find(&question).and_then(|(index, answers)| {
@@ -155,7 +155,7 @@ impl<'a> QuestionLog<'a> {
         }
     }
 
-    /// How many rows a plan returned that is only correct with `expected` rows. `None` if it has not run yet.
+    /// The row count of an earlier run of a plan that is only correct with `expected` rows. `None` if not run yet.
     pub fn rows_returned(&self, expected: u64) -> Option<u64> {
         let returned = self.answers.returned.get(self.attempts.get()).copied();
         match returned {

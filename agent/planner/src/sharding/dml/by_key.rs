@@ -138,13 +138,13 @@ impl<'s, 'a> Change<'s, 'a> {
         identity::alias(self.statement, self.used)
     }
 
-    /// The rows that the statement changes, each once, with the values of these columns.
+    /// Finds the rows that the statement changes, each once, with their values in the columns `more`.
     pub fn rows(&self, more: &[String]) -> Result<Vec<MatchedRow<'a>>, Refusal> {
         let rows = self.statement.questions.rows(self.rows_query(more)?)?;
         self.matched(rows, more.len())
     }
 
-    /// The query of [`Change::rows`].
+    /// The locking SELECT that finds the rows to change, with the extra columns `more`.
     pub fn rows_query(&self, more: &[String]) -> Result<Query, Refusal> {
         let statement = self.statement;
         let alias = self.alias();
@@ -377,7 +377,7 @@ impl<'s, 'a> Change<'s, 'a> {
         groups.into_values().collect()
     }
 
-    /// The statements that change these rows alone. Each is written when it is needed.
+    /// The UPDATE or DELETE statements that change just these rows, by key. They are generated lazily.
     pub fn by_key(
         &self,
         rows: &[MatchedRow<'_>],

@@ -17,7 +17,7 @@ use crate::sharding::refusal::{Refusal, construct};
 /// The most values per query. They pass through a temporary table, and InnoDB allows at most 1,017 columns.
 const VALUES_PER_QUERY: usize = 250;
 
-/// The statement with these values as literals. None: there are no values.
+/// Evaluates `values`, and returns the INSERT with literals in their place. `None` if `values` is empty.
 pub fn with_literals(
     insert: &Insert<'_, '_>,
     given: &InsertRows<'_>,

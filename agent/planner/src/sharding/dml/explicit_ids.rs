@@ -1,5 +1,5 @@
-//! An AUTO_INCREMENT key in a table that is sharded by another column. Generated ids are unique over all shards, but an upsert
-//! or INSERT IGNORE that names an id may mean a row in another shard.
+//! Handles an AUTO_INCREMENT key in a table that is sharded by another column. Generated ids are unique over all
+//! shards, but an upsert or INSERT IGNORE with an explicit id may conflict with a row in another shard.
 
 use std::collections::BTreeMap;
 
@@ -17,8 +17,8 @@ use crate::sharding::table::{identity, keys, owners};
 
 const IDS_PER_QUERY: usize = 5_000;
 
-/// Whether an id in the INSERT also belongs to a row in another shard, stored or newly inserted. Without `given` rows,
-/// whether that is possible.
+/// Whether an id in the INSERT also belongs to a row in another shard, stored or newly inserted. If `given` is `None`,
+/// returns whether such a conflict is possible.
 pub fn are_elsewhere(
     insert: &Insert<'_, '_>,
     primary: &TableVindex,
@@ -89,7 +89,7 @@ pub fn are_elsewhere(
     Ok(false)
 }
 
-/// Reads the columns `names` of the rows whose first such column is in `ids`.
+/// Reads the columns `names` of the stored rows whose value in `names[0]` is one of `ids`.
 fn stored_rows<'a>(
     insert: &Insert<'_, 'a>,
     names: &[String],

@@ -1,4 +1,4 @@
-//! An UPDATE or DELETE as the client wrote it: for the one server that has all affected rows, or for each shard.
+//! Runs an UPDATE or DELETE as the client wrote it: on the one server with all affected rows, or on each shard.
 
 use vt_sql::{splice::qualified, syntax::NodeKind};
 
@@ -16,7 +16,7 @@ pub enum InPlace<'s, 'a> {
 }
 
 impl<'s, 'a> InPlace<'s, 'a> {
-    /// None: the shards cannot run the statement independently.
+    /// Finds the servers for an UPDATE or DELETE. `None` if the shards cannot run it independently.
     pub fn of(statement: &Statement<'_>, all: &'s [RoutedTable<'a>]) -> Option<Self> {
         let changed = &Vec::from_iter(changed(statement, all));
         match one_server(all, changed) {

@@ -26,7 +26,7 @@ pub struct Insert<'s, 'a> {
 }
 
 impl<'s, 'a> Insert<'s, 'a> {
-    /// None: the table is of another kind.
+    /// Analyses an INSERT. `None` if its table is not in a sharded keyspace.
     pub fn of(statement: &'s Statement<'a>, all: &'s [RoutedTable<'a>]) -> Option<Self> {
         let table = changed(statement, all).next()?;
         Some(Insert {
@@ -58,12 +58,12 @@ impl<'s, 'a> Insert<'s, 'a> {
         tree.child(tree.root(), |it| it == NodeKind::Query)
     }
 
-    /// Whether a query gives the rows, and their keys decide their shards.
+    /// Whether this is an INSERT .. SELECT whose rows go to different shards by their sharding keys.
     pub fn spreads_query(&self) -> bool {
         self.query().is_some() && !self.table.is_copied && self.home().is_none()
     }
 
-    /// Routes the client's whole statement to the server of that shard.
+    /// Routes the client's whole statement to the server of `shard`.
     pub fn whole(&self, shard: usize) -> Result<Route, Refusal> {
         let target = Target::at(&self.table.keyspace, shard);
         let part = target.part(self.statement, self.all, Some(shard))?;
@@ -137,8 +137,8 @@ impl<'s, 'a> Insert<'s, 'a> {
         Ok(target.spliced(statement, splices))
     }
 
-    /// The edits that rewrite the statement's table names for a shard. They take several passes over all rows for each
-    /// shard, so they are skipped if the rows are replaced anyway and nothing else can name a table.
+    /// The edits that rewrite the statement's table names for a shard. Finding them scans all rows for each shard, so
+    /// that is skipped if the rows are replaced anyway and no other clause can name a table.
     fn splices(
         &self,
         target: &Target,

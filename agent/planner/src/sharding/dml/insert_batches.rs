@@ -23,7 +23,7 @@ const RANGES_MIN: usize = 4;
 const RANGES_MAX: usize = 4_096;
 /// With this many sampled rows per range, a range is rarely twice as large as planned.
 const SAMPLES_PER_RANGE: usize = 16;
-/// Each division adds conditions, so this bounds how often a range is divided again.
+/// Limits how often a batch's range is split again: each split adds conditions to the statement.
 const CONDITIONS_MAX: usize = 100;
 
 pub struct Batches<'s, 'a> {
@@ -35,7 +35,7 @@ impl<'s, 'a> Batches<'s, 'a> {
     pub fn of(insert: &'s Insert<'s, 'a>) -> Option<Self> {
         let statement = insert.statement;
         let source = SourceQuery::of(insert)?;
-        // A later batch would read the rows of the earlier ones.
+        // The query must not read the target table: a later batch would see the rows of the earlier ones.
         let reads_target = insert
             .all
             .iter()
@@ -211,7 +211,7 @@ impl<'s, 'a> Batches<'s, 'a> {
         ))
     }
 
-    /// The FROM and WHERE clauses for the rows of the column's table that the query may read and where it is not NULL.
+    /// The FROM and WHERE clauses that select the source rows in which the splitting column is not NULL.
     fn rows_of_table(&self, column: SourceColumn<'_, '_>, name: &[u8]) -> Vec<u8> {
         let statement = self.source.insert.statement;
         let table = statement.text(statement.names.table(column.table.id).node);

@@ -18,16 +18,16 @@ pub struct InsertRows<'a> {
     pub duplicates: Duplicates,
 }
 
-/// What is known of stored rows that have the same unique key as a new one.
+/// What the planner knows about stored rows that have the same unique key as a new row.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Duplicates {
-    /// The new row's shard deals with them.
+    /// The new row's shard handles duplicate keys by itself.
     LeftToShard,
-    /// The planner has to look for them.
+    /// The planner still has to search for rows with a duplicate key.
     Unknown,
-    /// None was found, but nothing is locked that keeps another session from storing one.
+    /// No duplicate was found, but no lock keeps another session from inserting one.
     NoneSoFar,
-    /// The new row's shard updates one, so the lookup tables get no new entries.
+    /// The new row's shard updates the duplicate row, so the lookup tables get no new entries.
     UpdatedInShard,
 }
 
@@ -94,7 +94,7 @@ impl<'a> InsertRows<'a> {
         }))
     }
 
-    /// The values of all rows that `is_wanted` accepts, given their column.
+    /// The values, from all rows, for which `is_wanted(column, value)` is true.
     pub fn values(&self, is_wanted: impl Fn(&[u8], NodeId) -> bool) -> Vec<NodeId> {
         let values = self
             .rows

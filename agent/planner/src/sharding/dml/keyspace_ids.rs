@@ -1,5 +1,5 @@
-//! Finds the keyspace ids of the rows of an INSERT. That reads lookup vindexes if the primary vindex is one, and to verify
-//! those that the table does not own.
+//! Finds the keyspace ids of the rows of an INSERT. It reads a lookup table if the primary vindex is a lookup, and to
+//! verify lookup vindexes that another table owns.
 
 use vt_sql::{splice::quoted, value::Form};
 use vt_vschema::{TableVindex, vindex::KeyspaceId};

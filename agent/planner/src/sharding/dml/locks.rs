@@ -61,7 +61,7 @@ pub fn may_lock_every_block(statement: &Statement<'_>, all: &[RoutedTable<'_>]) 
         && !nodes.any(|it| tree.kind(it) == NodeKind::With { recursive: true })
 }
 
-/// FOR SHARE for each block that reads a table, except that of the changed one.
+/// Adds FOR SHARE to each query block that reads a table, except the block of the changed table.
 fn in_queries(
     statement: &Statement<'_>,
     all: &[RoutedTable<'_>],

@@ -1,5 +1,5 @@
-//! INSERT IGNORE of a row that the planner has found to be a duplicate. A server must still meet the duplicate, so that the
-//! client gets its warning.
+//! INSERT IGNORE of a row that the planner has found to be a duplicate. A server must still run into the duplicate key,
+//! so that the client gets MySQL's warning.
 
 use vt_vschema::{
     TableVindex,
@@ -21,7 +21,7 @@ pub struct Duplicate {
     pub is_own_key: bool,
 }
 
-/// Steps that change nothing, and raise warning 1062.
+/// Steps that change nothing, but make MySQL raise its duplicate key warning (1062).
 pub fn steps(insert: &Insert<'_, '_>, duplicate: &Duplicate) -> Result<Vec<WriteStep>, Refusal> {
     let Insert {
         statement, table, ..

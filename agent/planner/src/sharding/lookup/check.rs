@@ -1,8 +1,8 @@
-//! Compares a lookup table with its owner, and says how to repair it. The caller runs the statements through a router.
+//! Compares a lookup table with its owner table, and generates repairs. The caller runs the SQL through a router.
 //!
-//! Each table is read in pages, and a page's values are looked for in the other table. That takes no locks, so a row that is
-//! being written can look wrong. Such suspects are read again from both tables, with locks, and only that decides. Every writer
-//! locks the row or the entry until its commit, so a repair under both locks cannot undo a write.
+//! Each table is read in pages, and a page's values are searched in the other table. This takes no locks, so a row that
+//! is being written can look wrong. Such rows are read again from both tables with locks, and only then count as
+//! faults. Writers lock the row or the entry until they commit, so a repair under both locks cannot undo a write.
 
 use vt_sql::{
     LexOptions,
@@ -36,7 +36,7 @@ pub enum Problem {
     Missing,
     /// The entry for a row's unique value points to another keyspace id.
     Wrong,
-    /// A unique value has an entry and no row.
+    /// A unique lookup has an entry for a value that no row of the owner table has.
     Orphan,
     /// Another row has, or may have, the same unique value. An operator must choose between them.
     Duplicate,
@@ -100,7 +100,7 @@ impl LookupCheck {
     /// A result with this many rows may be incomplete.
     pub const ROWS_MAX: usize = 50 * PAGE_ROWS;
 
-    /// `tables` are the owner, with its `primary` vindex, and the table of `vindex`.
+    /// Prepares a check. `tables` are the owner table, sharded by `primary`, and the lookup table of `vindex`.
     pub fn new(
         primary: &TableVindex,
         vindex: &TableVindex,
@@ -123,7 +123,7 @@ impl LookupCheck {
         &self.tables[side as usize]
     }
 
-    /// The tables to page through. Orphans of a lookup that is not unique do no harm, and routers leave some on purpose.
+    /// The tables to scan. A non-unique lookup table is skipped: its orphans are harmless, and routers leave some.
     pub fn sides(&self) -> &'static [Side] {
         if self.lookup.is_unique && self.compares_alike() {
             &[Side::Owner, Side::Lookup]
@@ -132,7 +132,7 @@ impl LookupCheck {
         }
     }
 
-    /// Whether both tables compare values alike. Otherwise an entry may serve a row that a search by its value misses.
+    /// Whether both tables use the same collations. If not, searching by an entry's value may miss its owner row.
     fn compares_alike(&self) -> bool {
         let mut pairs = self.selected[0].values.iter().zip(&self.selected[1].values);
         !self.lookup.is_of_loose_text && pairs.all(|(one, other)| one.collation == other.collation)
@@ -150,7 +150,7 @@ impl LookupCheck {
         )
     }
 
-    /// Reads a row of any query of this side's table.
+    /// Parses a result row from the owner table or the lookup table, as `side` says.
     pub fn read(&self, side: Side, fields: &[Option<Vec<u8>>]) -> Result<CheckedRow, Refusal> {
         let (selected, options) = (&self.selected[side as usize], LexOptions::default());
         let mut all = Vec::new();
@@ -251,7 +251,7 @@ impl LookupCheck {
         ))
     }
 
-    /// The query for owner rows in `from`: all with these values if the lookup is unique, or else the same rows again.
+    /// The query for owner rows: all with the values of `rows` if the lookup is unique, or else just `rows` again.
     pub fn owners_of(&self, from: &str, rows: &[CheckedRow]) -> String {
         let values = Vec::from_iter(rows.iter().map(|it| it.values.clone()));
         let filter = if self.lookup.is_unique {

@@ -1,4 +1,4 @@
-//! One of the two tables of a lookup's check: how a client of a router reads it in pages, and with exact values.
+//! The owner table or lookup table in a lookup vindex check, and the SQL to read it in pages with exact values.
 
 use vt_sql::{
     splice::{qualified, quoted},
@@ -21,7 +21,7 @@ pub struct CheckedTable {
     pub ranges: Vec<String>,
 }
 
-/// A row of the owner, or an entry of the lookup.
+/// A row of the owner table or of the lookup table.
 #[derive(Debug, Clone, Default)]
 pub struct CheckedRow {
     pub(super) key: Entry,

@@ -58,7 +58,7 @@ impl Entries {
     }
 }
 
-/// Calls `then` with the lookup of the owner table that `statement` names. Returns nothing if it has left the vschema.
+/// Calls `then` with the lookup `vindex` of the statement's table. Returns nothing if the vschema no longer has it.
 fn with_lookup<T>(
     statement: &Statement<'_>,
     vindex: &str,
@@ -75,7 +75,7 @@ fn with_lookup<T>(
     consistent.map_or(Ok(Vec::new()), |it| then(&it))
 }
 
-/// The keyspace ids of the owner's rows with `value`. A table sharing the lookup needs them for an [`ANY_SHARD`] entry.
+/// The keyspace ids of the owner table's rows with `value`, for a lookup entry that points to [`ANY_SHARD`].
 pub fn ids_in_owner(
     statement: &Statement<'_>,
     used: &RoutedTable<'_>,
@@ -165,7 +165,7 @@ impl<'s, 'a> ConsistentLookup<'s, 'a> {
         Ok(steps)
     }
 
-    /// The UPDATE that points these values to [`ANY_SHARD`]. `None` if the new ids are shorter, as it may not fit.
+    /// The UPDATE that points the `old` entries to [`ANY_SHARD`]. `None` if that id may not fit the column.
     fn marking(&self, old: &[Entry], new: &[Entry]) -> Option<Vec<u8>> {
         let is_long = |entry: &Entry| {
             let id = entry

@@ -10,7 +10,7 @@ use crate::sharding::sql::clauses::without_version_marks;
 use crate::sharding::table::RoutedTable;
 use crate::sharding::{route, table};
 
-/// Removes the syntax that servers do not know, or in which a table cannot be replaced.
+/// Removes syntax that MySQL does not know, or in which a table cannot be replaced by a union of shards.
 pub fn plain_syntax(statement: &Statement<'_>) -> PassResult {
     // Remove hints such as `USE VINDEX (a)`: MySQL does not know them, and the planner uses all usable vindexes anyway.
     let tree = statement.tree;
@@ -64,7 +64,7 @@ fn is_cut_into_clauses(statement: &Statement<'_>) -> bool {
     }
 }
 
-/// Asks for the columns and views that the later passes take for granted.
+/// Asks for the table columns and view definitions that the later passes need.
 pub fn complete_catalog(statement: &Statement<'_>, all: &mut [RoutedTable<'_>]) -> PassResult {
     match table::unknown(statement, all) {
         Some(question) => Err(statement.questions.learn(question)),
@@ -81,7 +81,7 @@ pub fn checks<'a>(statement: &Statement<'a>, all: &mut [RoutedTable<'a>]) -> Pas
     Ok(Unchanged)
 }
 
-/// An INSERT without a table of a keyspace is refused later.
+/// Routes a statement without a keyspace's table to any server. An INSERT is left for a later pass to refuse.
 pub fn no_tables<'a>(statement: &Statement<'a>, all: &mut [RoutedTable<'a>]) -> PassResult {
     if all.is_empty() && !statement.is_insert() {
         return planned(Route::Anywhere);

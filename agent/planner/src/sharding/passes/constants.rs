@@ -88,7 +88,7 @@ fn with_values(
     };
     let mut splices = Splices::default();
     for ((node, form), literal) in found.iter().zip(row) {
-        // A plain number would have another type, and would be a position in ORDER BY.
+        // Cast a number of seconds: as a plain literal it would have another type, and be a position in ORDER BY.
         let is_seconds = *form == Form::Number && tree.kind(*node) != NodeKind::Subquery;
         let (before, after) = if is_seconds {
             ("CAST(", " AS SIGNED)")

@@ -79,7 +79,7 @@ pub fn may_be_elsewhere(
     Ok(deciding.any(|column| keys.unique.iter().any(|it| !it.has(column))))
 }
 
-/// Decides whether the planner has to look for conflicts. If so, it leaves one row whose unique keys are literals.
+/// If the planner must search for duplicate keys, splits the INSERT into single rows with literal unique keys.
 pub fn unique_keys(insert: &Insert<'_, '_>, given: &mut InsertRows<'_>) -> PassResult {
     insert.primary()?;
     insert.check_duplicates()?;
@@ -225,7 +225,7 @@ fn is_guarded(insert: &Insert<'_, '_>, key: &[String], values: &[Vec<u8>]) -> bo
         .filter(|it| it.1.is_unique)
         .map(|it| it.0);
     let mut vindexes = vschema.primary().into_iter().chain(lookups);
-    // No other session gets the same new id.
+    // A freshly generated id cannot conflict, because no other session gets the same one.
     let is_new = |new: &NewIds| {
         let id =
             place(&new.column).and_then(|at| std::str::from_utf8(&values[at]).ok()?.parse().ok());
@@ -245,7 +245,7 @@ fn is_guarded(insert: &Insert<'_, '_>, key: &[String], values: &[Vec<u8>]) -> bo
 struct Conflicts<'a> {
     identity: Vec<String>,
     rows: Vec<&'a [Vec<u8>]>,
-    /// The shards of each of those rows.
+    /// The shards of each conflicting row.
     shards: Vec<Vec<usize>>,
     /// Whether a unique key of the table itself has a conflict, and not only a lookup vindex.
     is_by_own_key: bool,

@@ -16,7 +16,7 @@ use crate::sharding::plan::Answer;
 use crate::sharding::sql::clauses::{aggregates_rows, has_subquery};
 use crate::sharding::table::{RoutedTable, keys, only_changed};
 
-/// Leaves the statement unchanged if it needs another plan, which has none of this one's limits.
+/// Plans the write as a locking SELECT plus changes by key. Leaves it to a later pass if that is not possible.
 pub fn run(statement: &Statement<'_>, all: &[RoutedTable<'_>]) -> PassResult {
     let (Some(table), tree) = (only_changed(statement, all), statement.tree) else {
         return Ok(Unchanged);
@@ -74,7 +74,7 @@ fn means_the_same_as_select(
         .flat_map(|(_, value)| tree.descendants(*value))
         .filter_map(|it| table.column(statement, &statement.column_name(it)?))
         .any(|it| it.is_generated);
-    // For sharded tables, `check_targets` has given MySQL's error 1093.
+    // A sharded table that reads itself was already refused by `check_targets`, with MySQL's error 1093.
     let may_read_itself = table.table.is_none()
         && all
             .iter()

@@ -24,7 +24,7 @@ const OPTION: &str = "SQL_CALC_FOUND_ROWS";
 /// The options that MySQL accepts only in an outermost SELECT.
 const OUTERMOST_OPTIONS: [&str; 4] = [OPTION, "HIGH_PRIORITY", "SQL_BUFFER_RESULT", "SQL_NO_CACHE"];
 
-/// Leaves the query unchanged if one server has to count while it answers.
+/// Plans SQL_CALC_FOUND_ROWS as a page query and a count. If it cannot be split, one server does both.
 pub fn run<'a>(statement: &Statement<'a>, all: &mut [RoutedTable<'a>]) -> PassResult {
     let Some((page, count)) = queries(statement, all) else {
         return Ok(Unchanged);

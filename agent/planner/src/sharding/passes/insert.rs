@@ -53,7 +53,7 @@ pub fn unsharded(statement: &Statement<'_>, all: &mut [RoutedTable<'_>]) -> Pass
     }
 }
 
-/// Refuses an INSERT into a table without columns, unless it may be a temporary one or is written at its source.
+/// Refuses an INSERT into an unknown table, unless it may be temporary or is a reference table with a source.
 pub fn unknown_table(insert: &Insert<'_, '_>) -> PassResult {
     let (table, kind) = (insert.table, &insert.vschema.kind);
     if !table.columns(insert.statement).is_empty()
@@ -71,7 +71,7 @@ pub fn unknown_table(insert: &Insert<'_, '_>) -> PassResult {
     }
 }
 
-/// Plans an INSERT into a table that lies in one shard, unless the rows of its query need numbers of a sequence first.
+/// Plans an INSERT into a table pinned to one shard, unless its SELECT's rows first need ids from a sequence.
 pub fn pinned(insert: &Insert<'_, '_>) -> PassResult {
     let needs_numbers = insert.vschema.auto_increment.is_some() && insert.query().is_some();
     match insert.home() {

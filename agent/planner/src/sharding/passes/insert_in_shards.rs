@@ -1,5 +1,5 @@
-//! INSERT .. SELECT whose rows stay in their shard: the target's sharding key is copied from that of a
-//! table that is sharded alike. Each shard runs the statement itself, and no row passes the router.
+//! INSERT .. SELECT whose rows stay in their shard, because the sharding key is copied from a table with the same
+//! vindex. Each shard runs the statement itself, and no row passes through the router.
 
 use vt_sql::splice::{qualified, quoted};
 use vt_vschema::TableVindex;
@@ -17,7 +17,7 @@ use crate::sharding::route::unit::{Unit, is_sharded_by};
 use crate::sharding::select::target::Target;
 use crate::sharding::table::{self, RoutedTable};
 
-/// Leaves the statement unchanged if rows may belong into another shard, or need something from the router.
+/// Runs INSERT .. SELECT inside each shard, unless rows may belong in another shard or need the router's help.
 pub fn run(insert: &Insert<'_, '_>) -> PassResult {
     if !insert.spreads_query() {
         return Ok(Unchanged);

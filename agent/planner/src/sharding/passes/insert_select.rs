@@ -22,7 +22,7 @@ use crate::sharding::plan::query::{Item, Query};
 use crate::sharding::plan::{Answer, Route};
 use crate::sharding::refusal::{Refusal, construct};
 
-/// Each shard and each batch would have its own NOW().
+/// Replaces NOW() in INSERT .. SELECT by a literal, or each shard and each batch would use a different time.
 pub fn clock(insert: &Insert<'_, '_>) -> PassResult {
     let mut sources = insert.all.iter().filter(|it| it.id != insert.table.id);
     if insert.spreads_query() && sources.any(|it| it.shards.len() > 1 && !it.is_copied) {
@@ -31,7 +31,7 @@ pub fn clock(insert: &Insert<'_, '_>) -> PassResult {
     Ok(Unchanged)
 }
 
-/// Reads the rows, and writes them into the statement.
+/// Runs the query of INSERT .. SELECT, and rewrites the statement with its rows as VALUES.
 pub fn run(insert: &Insert<'_, '_>) -> PassResult {
     let statement = insert.statement;
     let Some(query) = insert.query() else {
@@ -59,7 +59,7 @@ pub fn run(insert: &Insert<'_, '_>) -> PassResult {
     with_rows(insert, query, &names, statement.questions.rows(reading)?)
 }
 
-/// The statement with these rows, for these columns, in the place of its query.
+/// Rewrites INSERT .. SELECT with `rows`, for the columns `names`, in place of its query.
 fn with_rows(
     insert: &Insert<'_, '_>,
     query: NodeId,

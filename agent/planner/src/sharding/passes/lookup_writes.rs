@@ -191,7 +191,7 @@ impl<'s, 'a> LookupUpdate<'s, 'a> {
         Ok(changes)
     }
 
-    /// The keyspace ids whose entries must stay, as other rows there have the same value. A surplus entry does no harm.
+    /// The keyspace ids whose lookup entries stay, as other rows have the same value. Extra entries are harmless.
     fn kept(&self) -> Result<BTreeSet<Vec<u8>>, Refusal> {
         let LookupUpdate { change, vindex, .. } = self;
         let mut kept = BTreeSet::new();

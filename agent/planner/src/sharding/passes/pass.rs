@@ -1,4 +1,4 @@
-//! What a pass is given, and what it answers.
+//! The input and result types of a planner pass.
 
 use vt_sql::syntax::NodeKind;
 
@@ -10,7 +10,7 @@ use crate::sharding::refusal::Refusal;
 use crate::sharding::table::RoutedTable;
 
 pub struct Pass {
-    /// As `VEXPLAIN PLAN` shows it.
+    /// The pass's name, as `VEXPLAIN PLAN` shows it.
     pub name: &'static str,
     pub function: PassFunction,
     pub options: &'static [PassOption],
@@ -33,7 +33,7 @@ impl Pass {
 
 type OfTables = for<'a> fn(&Statement<'a>, &mut [RoutedTable<'a>]) -> PassResult;
 
-/// Says which statements a pass sees, and what it gets. What it changes in the tables or rows lasts until the next rewrite.
+/// A pass's function, by the statements that it runs on. Its changes to tables or rows last until the next rewrite.
 #[derive(Clone, Copy)]
 pub enum PassFunction {
     /// Every statement, before its tables are known.
@@ -43,9 +43,9 @@ pub enum PassFunction {
     Query(OfTables),
     /// INSERT and REPLACE into a sharded keyspace.
     Insert(fn(&Insert<'_, '_>) -> PassResult),
-    /// Those with VALUES or SET.
+    /// INSERT and REPLACE with a VALUES or SET clause.
     Values(fn(&Insert<'_, '_>, &mut InsertRows<'_>) -> PassResult),
-    /// Walks an UPDATE or a DELETE.
+    /// UPDATE and DELETE.
     Change(fn(&Statement<'_>, &[RoutedTable<'_>]) -> PassResult),
 }
 
@@ -64,13 +64,13 @@ impl PassFunction {
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum PassOption {
-    /// It skips the texts that come from its own rewrite, directly or through further ones.
+    /// The pass skips SQL that results from its own rewrite, directly or through further rewrites.
     Once,
-    /// The same for the rewrite of another pass.
+    /// The pass skips SQL that results from a rewrite by the named pass.
     NotAfter(&'static str),
-    /// It skips nested statements.
+    /// The pass skips nested statements.
     Outermost,
-    /// If it or one of its nested statements is refused, the next pass gets the text.
+    /// If the pass or one of its nested statements is refused, the next pass gets the unchanged SQL.
     Optional,
 }
 
@@ -83,17 +83,17 @@ pub enum PassOutcome {
     Planned(Route),
 }
 
-/// Every new text starts at the first pass.
+/// The new SQL that a pass returns. Planning it starts again at the first pass.
 pub enum Rewrite {
-    /// It takes the statement's place.
+    /// SQL that replaces the statement.
     Text(Vec<u8>),
-    /// Each is planned by itself, and the function makes the statement's route of theirs.
+    /// Statements that are planned separately, and a function that combines their routes into one.
     Nested(Vec<Vec<u8>>, Combine),
 }
 
 pub type Combine = Box<dyn FnOnce(Vec<Route>) -> Result<Route, Refusal>>;
 
-/// Without a text, the statement is unchanged.
+/// A pass's result that replaces the statement by `text`, or leaves it unchanged for `None`.
 pub fn rewritten(text: impl Into<Option<Vec<u8>>>) -> PassResult {
     let rewrite = text.into().map(Rewrite::Text);
     Ok(rewrite.map_or(PassOutcome::Unchanged, PassOutcome::Rewritten))
@@ -115,7 +115,7 @@ pub fn nested(
     )))
 }
 
-/// Nested writes, whose rows count for the client, between steps that are planned already.
+/// Plans the writes `texts` to run between `steps` and `last`. Their affected rows are reported to the client.
 pub fn nested_writes(
     statement: &Statement<'_>,
     mut steps: Vec<WriteStep>,

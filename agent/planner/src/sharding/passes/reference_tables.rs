@@ -109,7 +109,7 @@ pub fn change_at_source(statement: &Statement<'_>, all: &[RoutedTable<'_>]) -> P
     at_source(statement, copied)
 }
 
-/// If the copies might compute different rows or values, finds them once and changes them by key.
+/// If the copies of a reference table might compute different changes, finds the rows once and changes them by key.
 pub fn by_key(statement: &Statement<'_>, all: &[RoutedTable<'_>]) -> PassResult {
     let Some(copied) = changed(statement, all).find(|it| it.is_copied) else {
         return Ok(Unchanged);
@@ -139,7 +139,7 @@ pub fn change_in_copies(statement: &Statement<'_>, all: &[RoutedTable<'_>]) -> P
     copied.map_or(Ok(Unchanged), |it| each(statement, all, it))
 }
 
-/// Runs the statement on each shard's copy. Only the first one's affected rows are reported.
+/// Runs a write on each shard's copy of a reference table. Only the first copy's affected rows are reported.
 fn each(
     statement: &Statement<'_>,
     all: &[RoutedTable<'_>],
@@ -192,7 +192,7 @@ fn at_source(statement: &Statement<'_>, copied: &RoutedTable<'_>) -> PassResult 
     )]))
 }
 
-/// Puts sources in the place of the copies that the statement reads.
+/// Replaces each reference table that the statement reads by its source table.
 pub fn sources(statement: &Statement<'_>, all: &mut [RoutedTable<'_>]) -> PassResult {
     let mut renames = Vec::new();
     for used in all {

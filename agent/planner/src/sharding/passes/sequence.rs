@@ -117,7 +117,7 @@ fn id_of(insert: &Insert<'_, '_>, value: NodeId, kind: Option<ColumnKind>) -> Id
         && !string_value(statement.text(value), statement.options)
             .iter()
             .any(u8::is_ascii_digit);
-    // A sequence may also fill a DECIMAL or a text.
+    // Keep the column's type only if it is an integer: a sequence may also fill a DECIMAL or a text column.
     let kind = kind.filter(|it| matches!(it, ColumnKind::Integer { .. }));
     if is_word && (kind.is_none() || insert.is_strict()) {
         // The value is not a number: MySQL stores it as text, or returns error 1366.
@@ -198,7 +198,7 @@ pub fn raise_afterwards(statement: &Statement<'_>, table: &RoutedTable<'_>) {
     }
 }
 
-/// `SELECT NEXT 5 VALUES FROM seq`, `SELECT NEXT VALUE FROM seq`: any server tells the client the first number.
+/// Plans `SELECT NEXT VALUE FROM seq` or `NEXT 5 VALUES`: takes the numbers, and has any server return the first.
 pub fn next_value(statement: &Statement<'_>) -> PassResult {
     let Statement {
         sql,

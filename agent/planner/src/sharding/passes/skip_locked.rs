@@ -1,9 +1,9 @@
-//! Job queues: `SELECT .. LIMIT n FOR UPDATE SKIP LOCKED` over several shards. If each shard locked its
-//! own first n rows, other workers would skip jobs that nobody has taken. So candidates are read
-//! without locks, as many as are missing are locked by key, and the statement runs on those rows.
+//! Plans job queue reads: `SELECT .. LIMIT n FOR UPDATE SKIP LOCKED` over several shards. If each shard locked its own
+//! first n rows, other workers would skip jobs that nobody has taken. So candidates are read without locks, then locked
+//! by key until there are n, and the statement runs on those rows.
 //!
-//! Candidates are read at READ UNCOMMITTED. That shows the client's own changes. It shows those of
-//! other transactions too, but their rows are locked and would be skipped anyway.
+//! Candidates are read at READ UNCOMMITTED. That shows the client's own changes. It shows those of other transactions
+//! too, but their rows are locked and would be skipped anyway.
 
 use std::collections::BTreeSet;
 
@@ -30,21 +30,21 @@ use crate::sharding::sql::clauses::{
 };
 use crate::sharding::table::{self, RoutedTable, identity};
 
-/// With many more keys in one statement, a server scans the table and locks all of it.
+/// The most keys that one statement locks. With many more, MySQL scans the table and locks all of it.
 const KEYS_MAX: usize = 1_000;
-/// After this many rounds, each round tries more rows than are missing, to get past many locked rows quickly.
+/// After this many attempts to lock queue rows, each attempt tries more than needed, to get past locked rows.
 const EXACT_ROUNDS: usize = 16;
 const ROUNDS_MAX: usize = 256;
 
 /// The primary key and the sharding key of a row, as literals.
 type Key<'a> = &'a [Vec<u8>];
 
-/// The queries for candidates are cut out of the statement, and a cut must not divide a version comment.
+/// Unwraps `/*! */` comments in a SKIP LOCKED query, because copying its clauses could cut one in half.
 pub fn version_comments<'a>(statement: &Statement<'a>, all: &mut [RoutedTable<'a>]) -> PassResult {
     rewritten(queue_of(statement, all)?.and_then(|_| without_version_marks(statement)))
 }
 
-/// Leaves the statement unchanged if each shard has to lock its own first rows.
+/// Plans a SKIP LOCKED query over several shards. If that is not possible, each shard locks its own first rows.
 pub fn run<'a>(statement: &Statement<'a>, all: &mut [RoutedTable<'a>]) -> PassResult {
     let Some((table, shape)) = queue_of(statement, all)? else {
         return Ok(Unchanged);
@@ -62,7 +62,7 @@ pub fn run<'a>(statement: &Statement<'a>, all: &mut [RoutedTable<'a>]) -> PassRe
     rewritten(locked.map(|it| queue.restricted_to(&it).apply(statement.sql).bytes))
 }
 
-/// None: the statement does not read a queue that is spread over shards.
+/// The table and clauses of a SKIP LOCKED query. `None` unless it reads a job queue that spans several shards.
 fn queue_of<'s, 'a>(
     statement: &Statement<'a>,
     all: &'s [RoutedTable<'a>],
@@ -275,7 +275,7 @@ impl<'a> Queue<'_, 'a> {
     }
 }
 
-/// How many rows a round tries to lock. A late round may lock too many: at most an eighth of those that were skipped.
+/// How many rows one locking attempt tries. A late one may lock too many: at most an eighth of those skipped.
 fn batch_size(round: usize, missing: usize, skipped: usize) -> usize {
     if round < EXACT_ROUNDS {
         missing

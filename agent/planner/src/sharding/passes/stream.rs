@@ -43,8 +43,8 @@ fn route<'a>(statement: &Statement<'a>, all: &[RoutedTable<'a>]) -> Result<Optio
     }
 }
 
-/// An expression may have another type over a union than over one shard's table, and the binary
-/// rows of a prepared statement must all have the same layout.
+/// Whether the result has the same column types on every replica set, as a prepared statement's binary rows need. An
+/// expression may have another type over a union than over one shard's table.
 fn has_the_same_types_in_all_sets(listing: &Listing<'_, '_>) -> bool {
     let tree = listing.statement.tree;
     let sets = shards_by_set(listing.anchor);

@@ -37,7 +37,7 @@ pub fn local(statement: &Statement<'_>, all: &[RoutedTable<'_>]) -> PassResult {
     }
 }
 
-/// Plans one whose servers read other shards, as unions or as fetched rows.
+/// Plans an UPDATE or DELETE whose servers read other shards, as unions or as fetched rows.
 pub fn with_unions(statement: &Statement<'_>, all: &[RoutedTable<'_>]) -> PassResult {
     InPlace::of(statement, all).map_or(Ok(Unchanged), |it| planned(it.route(statement)?))
 }
@@ -149,7 +149,7 @@ pub fn sets_key(statement: &Statement<'_>, used: &RoutedTable<'_>) -> Result<boo
     }
 }
 
-/// Whether the rows have that value already, as in `SET id = 1 .. WHERE id = 1`.
+/// Whether the matched rows already have `value` in the column, as in `SET id = 1 .. WHERE id = 1`.
 fn is_same(statement: &Statement<'_>, used: &RoutedTable<'_>, column: &str, value: NodeId) -> bool {
     let mut columns = used.columns(statement).iter();
     let Some(kind) = columns.find(|it| it.name.eq_ignore_ascii_case(column)) else {

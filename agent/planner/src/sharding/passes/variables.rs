@@ -17,7 +17,7 @@ use crate::sharding::select::target::Target;
 use crate::sharding::sql::select_item::keep_names;
 use crate::sharding::table::RoutedTable;
 
-/// The maximum number of variables that one query reads; see `computed_values`.
+/// The most user variables that one query reads. Each takes three columns, and InnoDB limits the column count.
 const VALUES_PER_QUERY: usize = 80;
 
 /// The query for each variable's value, length and collation (NULL if that is the connection's collation).

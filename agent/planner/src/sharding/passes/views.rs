@@ -20,7 +20,7 @@ use crate::sharding::sql::clauses::has_subquery;
 use crate::sharding::sql::select_item::{keep_names, value_of};
 use crate::sharding::table::{RoutedTable, details, kept_view, path, unqualify};
 
-/// Replaces one level of views.
+/// Replaces each view in the statement by its query. Views inside those queries are replaced in a later run.
 pub fn run<'a>(statement: &Statement<'a>, all: &mut [RoutedTable<'a>]) -> PassResult {
     let (mut splices, mut views) = (Splices::default(), Vec::new());
     for table in all.iter().filter(|it| it.is_view(statement)) {
@@ -180,7 +180,7 @@ fn sort_keys(query: &Statement<'_>) -> Option<Vec<(usize, Vec<u8>)>> {
 
 /// A view over a single table, which writes can go through.
 struct Updatable {
-    /// With its keyspace.
+    /// The base table's name, qualified by its keyspace.
     table: Vec<u8>,
     /// The base table's column for each column of the view; `None` for a computed one.
     columns: Vec<Option<Vec<u8>>>,

@@ -1,4 +1,4 @@
-//! The queries that read the [`Details`] of a table.
+//! The queries that read a table's [`Details`]: its view definition, its triggers, and which shards have rows.
 
 use vt_sql::{splice::qualified, value::hex};
 
@@ -7,7 +7,7 @@ use crate::sharding::catalog::Shard;
 use crate::sharding::catalog::details::{Details, NEUTRAL_SCHEMA, View};
 
 impl Details {
-    /// One query for each replica set. Together they return the index of each of these shards in which the table has a row.
+    /// One query per replica set. Together they return the indexes of the shards in which the table has rows.
     pub fn filled_shards(shards: &[Shard], from: usize, table: &[u8]) -> Vec<Part> {
         let mut parts: Vec<Part> = Vec::new();
         for (index, shard) in shards.iter().enumerate().skip(from) {

@@ -46,7 +46,7 @@ pub struct Leftovers {
 }
 
 impl Leftovers {
-    /// Carries out [`super::StepKind::Leave`].
+    /// Schedules lookup entries for deletion after the commit. Fails if there are too many.
     pub fn add(&mut self, entries: &Entries) -> Result<(), Refusal> {
         if self.count + entries.rows.len() > ROWS_ASKED_MAX {
             return Err(Refusal::TooManyAnswers);
@@ -59,8 +59,8 @@ impl Leftovers {
         Ok(())
     }
 
-    /// For [`super::StepKind::TakeOver`]: returns `marking` if it must run, because other sessions still see a row with
-    /// an old entry's value. If the lookup committed but the rows did not, that row would have no entry.
+    /// Records that the `old` entries' values pass to other rows. Returns the UPDATE `marking` if it must run: other
+    /// sessions still see an old row, which would lose its entry if only the lookup's transaction committed.
     pub fn take_over<'m>(
         &mut self,
         old: &Entries,
@@ -79,7 +79,7 @@ impl Leftovers {
                 old.vindex
             ));
         }
-        // Some entries may be orphans of other transactions. They are marked too, so they also need cleaning up.
+        // Some entries may be orphans of other transactions. They too now point to any shard, so clean them up.
         self.all
             .extend((!self.all.contains(old)).then(|| old.clone()));
         Ok(marking)

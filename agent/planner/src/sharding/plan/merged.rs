@@ -4,7 +4,7 @@ use std::cmp::Ordering;
 
 use super::Part;
 
-/// Parts whose rows the router merges for the client. Among equal rows, those of an earlier part come first.
+/// Statements on several servers whose rows the router merges. Among equal rows, an earlier statement's come first.
 ///
 /// With sort keys, each row has an extra last column for the router: it is ASCII, never NULL, and begins with its only
 /// `|`.
@@ -38,7 +38,7 @@ impl Page {
 /// Where the value of `FOUND_ROWS()` comes from.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum FoundRows {
-    /// Count the rows up to the end of the page. The parts omit the first `skipped` of them.
+    /// Count the rows up to the end of the page. The servers do not send the first `skipped` of them.
     Read { skipped: u64 },
     /// A separate query has counted the rows, for `SQL_CALC_FOUND_ROWS`.
     Counted(u64),
@@ -64,8 +64,8 @@ impl Merged {
         }
     }
 
-    /// Whether the row with this sort key has a zero date. Its shard may have stored another date, so the page must be
-    /// planned again without a merge; that plan refuses such dates.
+    /// Whether the row with this sort key has a zero date. A union may have zeroed an invalid stored date, so the query
+    /// must be planned again without a merge; that plan refuses such dates.
     pub fn has_zero_date(key: &[u8]) -> bool {
         key.last() == Some(&ZERO_DATE_MARK)
     }

@@ -3,7 +3,7 @@
 use super::{Fetch, Part};
 use crate::sharding::catalog::column::Column;
 
-/// Reads columns of one table at each of its replica sets. A row has the number of its shard, a sort key, and then the columns.
+/// A query for a table's join keys on each replica set. Each row has a shard number, a sort key, and the columns.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Probe {
     pub fetches: Vec<Fetch>,

@@ -18,7 +18,7 @@ pub struct Query {
     pub sql: Vec<u8>,
     /// The row limit. At most one more row than this is read from each server.
     pub rows_max: usize,
-    /// Ready-made parts. If there are any, they run instead of `sql`, which is then not planned.
+    /// Already planned statements for the servers. If there are any, they run instead of `sql`.
     pub parts: Vec<Part>,
     items: Vec<Item>,
     /// Whether the query calls a function such as UUID(), which returns a different value each time.
@@ -96,7 +96,7 @@ impl Query {
         Query::new(sql, vec![Item::Computed(None); expressions.len()])
     }
 
-    /// A query made of ready-made parts. It treats each shard separately, which no client's SQL could express.
+    /// A query of already planned statements, which can treat each shard separately as no client's SQL could.
     pub(crate) fn of_parts(parts: Vec<Part>, items: Vec<Item>) -> Self {
         let sql = parts.first().map(|it| it.text.bytes.clone());
         Query {
@@ -143,7 +143,7 @@ impl Query {
     /// Wraps the query's planned SQL so that it returns only column definitions, and no rows.
     pub fn description(&self, text: &[u8]) -> Vec<u8> {
         if self.is_nested {
-            // MySQL 8.0.26 does not accept a second LIMIT around such a query.
+            // MySQL 8.0.26 does not accept a second LIMIT around a parenthesised query or UNION that has one.
             [b"SELECT * FROM ", &self.derived(text)[..], b" LIMIT 0"].concat()
         } else {
             // Avoid a derived table: one without FROM would be evaluated, with side effects such as `@n := @n + 1`.
@@ -208,7 +208,7 @@ impl Reading<'_> {
             // A date that `sql_mode` forbids may become zero here, as when a single server copies it into a column.
             Item::Computed(_) => form.select(&format!("c{at}")),
         });
-        // An encoding refers to its column several times, so prevent merging: UUID() must be computed only once.
+        // Keep MySQL from merging the derived table: each column is used several times, and UUID() must run once.
         let hint = if self.query.is_volatile {
             "/*+ NO_MERGE(vt_rows) */ "
         } else {

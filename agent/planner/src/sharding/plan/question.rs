@@ -1,4 +1,4 @@
-//! What the planner has to know before it can finish a plan, and what the caller has found out.
+//! The questions that the planner asks before it can finish a plan, and the caller's answers to them.
 
 use super::Part;
 use super::probe::{Estimate, Probe};
@@ -13,7 +13,7 @@ pub enum Question {
     Columns { keyspace: String, table: Vec<u8> },
     /// The keys of a table, for the catalog: [`crate::sharding::Keys::query`] asks for them.
     Keys { keyspace: String, table: Vec<u8> },
-    /// The [`crate::sharding::Details`] of a table, for the catalog.
+    /// A table's view definition, triggers and stray rows ([`crate::sharding::Details`]), for the catalog.
     Details { keyspace: String, table: Vec<u8> },
     /// Raise the sequence above an id that the client has chosen, and record that in the catalog.
     RaiseSequence { sequence: Sequence, id: u64 },
@@ -23,7 +23,7 @@ pub enum Question {
     Numbers { sequence: Sequence, count: u64 },
     /// The rows of a query, in the statement's own transaction; [`crate::sharding::ROWS_ASKED_MAX`] at most.
     Rows(Query),
-    /// The same in the transaction of [`super::StepKind::Lookup`].
+    /// The rows of a query, read in the separate transaction for consistent lookup tables.
     Lookup(Query),
     /// Statements for the lookup transaction that lock a value of a lookup table, and together change nothing.
     LockLookup(Vec<Vec<u8>>),
@@ -33,24 +33,24 @@ pub enum Question {
     Probe(Probe),
     /// Run an EXPLAIN to get row estimates.
     Estimates(Part),
-    /// The same as [`Question::Rows`], where the planner has another plan if the query is too large or refused.
+    /// The rows of an optional query: the planner has another plan if the result is too large or the query fails.
     Attempt(Query),
     /// Like `Attempt`, on a separate READ UNCOMMITTED connection. It sees the latest rows, even the client's changes,
     /// without locking them or starting the client's snapshot. It begins the client's transaction, for later locks.
     Uncommitted(Query),
 }
 
-/// What was found out; columns and keys are in the catalog.
+/// The answer to a question of the planner. Table columns and keys are stored in the catalog instead.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Answer {
     /// The expressions' types, as [`TypeProbe::types`] returns them.
     Types(Vec<Option<Column>>),
     /// The first of the numbers taken from the sequence.
     Numbers(u64),
-    /// Each as [`crate::sharding::Reading::literals`] writes it.
+    /// The rows of a query, with each value as an SQL literal.
     Rows(Vec<Vec<Vec<u8>>>),
     Estimates(Vec<Estimate>),
-    /// The answer to [`Question::Snapshot`] and [`Question::LockLookup`], and to a probe whose rows are too large or have no exact literals.
+    /// No data: a snapshot or lock was taken, or a query for join keys gave too many or had no exact literals.
     Nothing,
     /// An attempted query has more rows than [`Query::rows_max`] or too many bytes, or needs too many rows from other replica sets.
     TooLarge,
@@ -59,7 +59,7 @@ pub enum Answer {
 }
 
 impl Question {
-    /// The table or the first SQL text that it is about.
+    /// The table name or the first SQL text that the question is about.
     pub(crate) fn subject(&self) -> &[u8] {
         match self {
             Question::Columns { table, .. }
@@ -82,9 +82,9 @@ impl Question {
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Answers {
-    /// Sorted by subject. A question such as `SELECT UUID()` has an answer for each time that it was asked.
+    /// Questions with their answers, sorted by table or SQL. `SELECT UUID()` gets a new answer each time it is asked.
     entries: Vec<(Question, Vec<Answer>)>,
-    /// The number of rows of each plan that has returned fewer than its [`super::Plan::rows_expected`].
+    /// The actual row count of each earlier plan that returned fewer rows than it needed to be correct.
     pub returned: Vec<u64>,
 }
 
@@ -100,13 +100,13 @@ impl Answers {
         self.entries.len()
     }
 
-    /// The question's number among all, and its answers.
+    /// The question's index in `entries`, and its answers.
     pub(crate) fn find(&self, question: &Question) -> Option<(usize, &[Answer])> {
         let index = self.search(question).ok()?;
         Some((index, &self.entries[index].1))
     }
 
-    /// The error is the index at which the question belongs.
+    /// Finds the question's index, or returns `Err` with the index at which to insert it.
     fn search(&self, question: &Question) -> Result<usize, usize> {
         let subject = question.subject();
         let start = self.entries.partition_point(|it| it.0.subject() < subject);

@@ -45,7 +45,7 @@ impl<'a> Shipment<'a> {
         2 * self.document.text().len()
     }
 
-    /// Adds a row of `transfer::select_list`. If it has zero dates, a list of which they are follows its values.
+    /// Adds a fetched row to the JSON array. If it has zero dates, a flag for each date column follows its values.
     pub fn add(&mut self, row: &[Option<Vec<u8>>]) -> Result<(), Refusal> {
         self.document
             .push(if self.rows == 0 { b"[" } else { b",[" });

@@ -5,7 +5,7 @@ use super::Part;
 use super::query::ResultColumn;
 use crate::sharding::catalog::column::Column;
 
-/// The probe has three columns for each expression: itself, its first character and its collation.
+/// The query for types selects three columns per expression: its value, its first character and its collation.
 const COLUMNS_PER_EXPRESSION: usize = 3;
 /// The `decimals` of a FLOAT or DOUBLE that is shown with all its digits.
 const NOT_FIXED: u8 = 31;
@@ -36,7 +36,7 @@ impl TypeProbe {
         }
     }
 
-    /// Reads the server's result. An expression gets None if its values might not arrive unchanged.
+    /// Parses the expressions' types from the result. `None` for one whose values might change on another server.
     pub fn types(
         &self,
         columns: &[ResultColumn],

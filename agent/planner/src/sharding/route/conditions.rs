@@ -15,7 +15,7 @@ use crate::sharding::table::{RoutedTable, facts, owners};
 /// The most combinations that the value lists of several columns are expanded to.
 const COMBINATIONS_MAX: usize = 1_000;
 
-/// Key combinations, one of which every matching row has. Each has a key per column, or `Key::Anywhere` for any value.
+/// The vindex keys that a matching row may have. Each choice has a key per column; `Key::Anywhere` is any value.
 type Choices<'a> = Vec<Vec<Key<'a>>>;
 
 /// The shards that the conditions select through this vindex. `None` if they do not narrow them.

@@ -57,7 +57,7 @@ pub fn follow_joins(statement: &Statement<'_>, all: &mut [RoutedTable<'_>]) {
     }
 }
 
-/// Column pairs from `a = b` and `a IN (SELECT b ..)`. A row of the first can only match on a value the second has.
+/// The column pairs in `a = b` and `a IN (SELECT b ..)`. A row matches only if its `a` is among the values of `b`.
 pub fn links(statement: &Statement<'_>) -> Vec<(ColumnName, ColumnName)> {
     let Statement { tree, names, .. } = statement;
     let equal = names.facts.iter().filter_map(|fact| match fact.value {
@@ -108,8 +108,8 @@ fn unique_lookup<'a>(
         .find(|it| it.is_unique && !it.write_only)
 }
 
-/// More pairs like those of `links`, from `a NOT IN (SELECT b ..)` and from IN anywhere inside WHERE. If neither column
-/// can be NULL, only the subquery's rows with the value of `a` decide the result.
+/// The column pairs in `a NOT IN (SELECT b ..)`, and in IN anywhere inside WHERE, if neither column can be NULL. Then
+/// only the subquery's rows with `b = a` decide the result.
 pub fn links_without_nulls(
     statement: &Statement<'_>,
     all: &[RoutedTable<'_>],
@@ -180,8 +180,8 @@ enum Values {
     Bytes,
     /// A BINARY column of this length.
     PaddedBytes(usize),
-    /// VARCHAR with `utf8mb4_0900_bin`. All other collations ignore case, accents or trailing spaces. Even the `unicode_loose`
-    /// vindexes follow another version of Unicode than MySQL's collations do.
+    /// VARCHAR with `utf8mb4_0900_bin`. Other collations ignore case, accents or trailing spaces, and even the
+    /// `unicode_loose` vindexes do not match them, because they follow another version of Unicode.
     ExactText,
 }
 

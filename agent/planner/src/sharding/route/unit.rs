@@ -18,12 +18,12 @@ pub struct Unit<'s, 'a> {
     pub tables: Vec<&'s RoutedTable<'a>>,
     /// The table whose shard determines the shard of each joined row. It may be inside a derived table.
     pub anchor: &'s RoutedTable<'a>,
-    /// The uses of common table expressions, each with its definition. A definition comes after the one that uses it.
+    /// Each use of a common table expression, with its definition. A CTE is listed after any CTE that uses it.
     pub common_tables: Vec<(TableId, NodeId)>,
 }
 
 impl<'s, 'a> Unit<'s, 'a> {
-    /// The block as a unit. `order` is its own ORDER BY. `None` if it may join rows across shards or no shard has rows.
+    /// Checks that each shard can run the block alone. `None` if it may join across shards, or no shard has rows.
     pub fn of(
         statement: &Statement<'a>,
         all: &'s [RoutedTable<'a>],
@@ -64,7 +64,7 @@ impl<'s, 'a> Unit<'s, 'a> {
     }
 }
 
-/// Whether all joined rows of a unit's block with the same value of this expression are in one shard.
+/// Whether all of the block's joined rows that have the same value of this expression are in one shard.
 pub fn is_sharded_by(
     statement: &Statement<'_>,
     all: &[RoutedTable<'_>],
@@ -74,8 +74,8 @@ pub fn is_sharded_by(
     TableColumn::of(statement, node).is_some_and(|it| key_in(statement, all, block, &it).is_some())
 }
 
-/// The column as a sharding key of the block's joined rows. Not if an outer join can make it NULL, as that happens in
-/// any shard.
+/// The column as a sharding key of the block's joined rows. `None` if an outer join can make it NULL, because such rows
+/// occur in every shard.
 fn key_in<'a>(
     statement: &Statement<'_>,
     all: &[RoutedTable<'a>],
@@ -104,7 +104,7 @@ fn key_of<'a>(
     }
 }
 
-/// Which rows of a table or join one shard has.
+/// How the rows of a table or join are spread over the shards.
 #[derive(Clone, Copy)]
 enum Rows<'s, 'a> {
     /// Every shard has all the rows that a join can need.

@@ -16,7 +16,7 @@ use crate::sharding::sql::clauses::only_block;
 use crate::sharding::sql::select_item::{keep_names, value_of};
 use crate::sharding::table::RoutedTable;
 
-/// A column that may be looked up by the value of `other`.
+/// A column `own` that MySQL may search by the value of `other`, through an automatic index on a derived table.
 struct Lookup {
     own: NodeId,
     other: NodeId,
@@ -36,8 +36,8 @@ pub fn avoid_automatic_keys(
     }
 }
 
-/// Wraps the BIT, ENUM and SET items of subqueries. This is done before planning, because the shards may compute a
-/// whole subquery, whose items are then replaced. `None` if there is no such item.
+/// Wraps the BIT, ENUM and SET select items of subqueries in an expression, so that MySQL builds no automatic index on
+/// them. It runs early, as a subquery may later move to the shards. `None` if there is no such item.
 pub fn with_wrapped_items(statement: &Statement<'_>, all: &[RoutedTable<'_>]) -> Option<Vec<u8>> {
     let tree = statement.tree;
     let nodes = tree.descendants(tree.root());
@@ -130,8 +130,8 @@ impl Lookup {
             return;
         };
         splices.insert(tree.span(own).start, before);
-        // Replace the name instead of inserting after it: an insertion at a clause's end would survive replacing the
-        // clause.
+        // Replace the column's name rather than insert after it: text inserted at a clause's end would remain if the
+        // whole clause is replaced later.
         if self.is_item {
             splices.insert(tree.span(own).end, after)
         } else {

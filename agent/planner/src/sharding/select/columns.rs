@@ -91,7 +91,7 @@ impl<'a> ColumnResolver<'_, 'a> {
         ))
     }
 
-    /// Whether to add a column to GROUP BY: ANY_VALUE would change its type, and `keys` identify one row of its table.
+    /// Whether to add a column to GROUP BY, because ANY_VALUE would change its type and `keys` determine its row.
     pub fn joins_group(&self, (table, column): (TableId, &Column), keys: &[NodeId]) -> bool {
         let changes = matches!(
             column.kind,

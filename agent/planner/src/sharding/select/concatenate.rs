@@ -22,7 +22,7 @@ pub fn parts(
     shards_by_set(anchor).into_values().map(part).collect()
 }
 
-/// Copies a unit's tables, restricted to these shards.
+/// Copies the tables, with each sharded one restricted to `shards`.
 pub fn restricted<'a>(all: &[RoutedTable<'a>], shards: &[usize]) -> Vec<RoutedTable<'a>> {
     let mut own = all.to_vec();
     for table in own.iter_mut().filter(|it| !it.is_copied) {

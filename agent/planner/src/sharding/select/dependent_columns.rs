@@ -210,7 +210,7 @@ impl<'s, 'a> Dependents<'s, 'a> {
         splices.replace(tree.span(star), items.join(&b", "[..]));
     }
 
-    /// A query without rows that has MySQL check the block on one shard's real tables. `None` if it cannot run alone.
+    /// An empty query by which MySQL checks the GROUP BY on one shard's real tables. `None` if it cannot run alone.
     fn check(&self, set: usize) -> Option<Fetch> {
         let Statement {
             tree, names, sql, ..

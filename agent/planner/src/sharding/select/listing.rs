@@ -1,5 +1,5 @@
-//! Describes a query whose result is made row by row from one table or one unit, so that the rows of
-//! all shards together are its result.
+//! A listing is a query without groups that reads one table, or tables joined on their sharding keys. Its result is the
+//! rows of all shards together.
 
 use vt_sql::syntax::{
     NodeId, NodeKind,
@@ -25,7 +25,7 @@ pub struct Listing<'s, 'a> {
 }
 
 impl<'s, 'a> Listing<'s, 'a> {
-    /// The query as a listing. `None` if it is of another kind, locks rows, or may give different values per server.
+    /// Analyses a query that each shard can answer row by row. `None` if it groups, locks, or varies by server.
     pub fn of(statement: &'s Statement<'a>, all: &'s [RoutedTable<'a>]) -> Option<Self> {
         let Statement { tree, sql, .. } = statement;
         let block = outermost_block(statement)?;
@@ -45,7 +45,7 @@ impl<'s, 'a> Listing<'s, 'a> {
             Some(node) => Some((node, page(statement, node)?)),
             None => None,
         };
-        // With a LIMIT, leave NOW() and the like to one server, so all rows get the same value. A page is small enough.
+        // With a LIMIT, one server computes NOW() and the like, so that all rows agree. So few rows are cheap to move.
         if limit.is_some() && !is_repeatable_with_subqueries(tree, sql, list) {
             return None;
         }

@@ -41,7 +41,7 @@ pub fn divide(statement: &Statement<'_>, table: &mut RoutedTable<'_>) {
         let (Some(column), true) = (column, values.len() >= LONG_LIST) else {
             continue;
         };
-        // A list that mixes numbers and strings is compared in another way than its parts.
+        // MySQL compares a list that mixes numbers and strings differently than its sublists, so do not split it.
         let kind = tree.kind(values[0]);
         let is_uniform =
             matches!(kind, NodeKind::Literal(_)) && values.iter().all(|it| tree.kind(*it) == kind);
@@ -75,7 +75,7 @@ pub fn divide(statement: &Statement<'_>, table: &mut RoutedTable<'_>) {
     }
 }
 
-/// Adds a hint to the route and its fetches, if a shard gets a long list.
+/// If a shard gets a long IN list, adds an optimizer hint against index dives to all the plan's statements.
 pub fn with_hints(statement: &Statement<'_>, all: &[RoutedTable<'_>], mut route: Route) -> Route {
     if all.iter().any(|it| it.reduction.has_long_list) {
         let hint = |part: &mut Part| skip_index_dives(part, statement.options);

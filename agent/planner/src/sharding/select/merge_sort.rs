@@ -69,7 +69,7 @@ pub fn page_dates(listing: &Listing<'_, '_>) -> Vec<String> {
                 .columns_of(node, &listing.block.tables)
                 .unwrap_or_default(),
             NodeKind::Column => resolver.stored(node).into_iter().collect(),
-            // Skip subqueries. In a listing, the star of COUNT(*) can only occur in one.
+            // Skip subqueries. This query has no aggregates of its own, so a COUNT(*) can only occur inside one.
             NodeKind::Subquery => continue,
             _ => Vec::new(),
         };
@@ -86,8 +86,8 @@ pub fn page_dates(listing: &Listing<'_, '_>) -> Vec<String> {
     found.into_iter().collect()
 }
 
-/// The expression for a row's sort key, and the order that compares such keys. Each column comes with its name in the query, and with
-/// whether it descends.
+/// The SQL expression for a row's sort key, and the merge order for such keys. Each column is given with its name in
+/// the query, and whether it is sorted descending.
 pub fn sort_key<'c>(
     columns: impl IntoIterator<Item = (&'c Column, String, bool)>,
 ) -> Option<(String, Merged)> {

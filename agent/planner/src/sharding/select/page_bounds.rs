@@ -1,9 +1,9 @@
-//! Keeps a deep page or a long sorted listing from reading OFFSET + LIMIT rows in every shard.
+//! Keeps a query with a large OFFSET or LIMIT from reading OFFSET + LIMIT rows in every shard.
 //!
-//! Each of n shards has about 1/n of the rows before any position in the order. A probe reads the first
-//! sort column at that position in each shard. The last of those values is an upper bound for the page.
-//! The first is a lower bound, and a count of the rows before it shortens the OFFSET. Skewed shards
-//! make the bounds loose, but never wrong.
+//! Each of n shards has about 1/n of the rows before any position in the sort order. A small query reads the first sort
+//! column at that position in each shard. The value that sorts last is an upper bound for the page. The one that sorts
+//! first is a lower bound, and the rows before it are counted and taken off the OFFSET. Skewed shards make the bounds
+//! loose, but never wrong.
 
 use vt_sql::{
     Span,
@@ -24,7 +24,7 @@ use crate::sharding::plan::query::{Item, Query};
 use crate::sharding::refusal::Refusal;
 use crate::sharding::sql::clauses::add_condition;
 
-/// A larger LIMIT usually means "all rows", so a probe would be wasted.
+/// A larger LIMIT usually means "all rows", so querying the shards for the page's bounds would be wasted.
 const COUNT_MAX: u64 = 1_000_000;
 
 pub struct Bounds {
@@ -139,7 +139,7 @@ fn probe(
     Ok(Extremes { firsts, lasts })
 }
 
-/// The number of rows of the listing that satisfy a condition.
+/// Counts the query's rows that satisfy `condition`, over all shards.
 fn count_rows(listing: &Listing<'_, '_>, condition: &str) -> Result<u64, Refusal> {
     let results = [("SUM(v)".to_owned(), Form::Number)];
     let query = in_each_shard(listing, &results, "COUNT(*)", Some(condition), "")?;
@@ -148,8 +148,8 @@ fn count_rows(listing: &Listing<'_, '_>, condition: &str) -> Result<u64, Refusal
     counts.sum::<Option<u64>>().ok_or(Refusal::Confused)
 }
 
-/// Selects `value` as `v` from the rows of the listing in each shard. Each replica set answers with
-/// one row, the aggregates in `results`.
+/// A query that selects `value` as `v` from the client's query in each shard. Each replica set returns one row, with
+/// the aggregates in `results`.
 fn in_each_shard(
     listing: &Listing<'_, '_>,
     results: &[(String, Form)],

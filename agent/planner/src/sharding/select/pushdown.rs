@@ -1,6 +1,6 @@
-//! Pushes units down: each shard joins and groups its own rows, and the answering server combines the results. Only
-//! those are transferred, and the joins use the indexes of the real tables. The shards send either finished rows
-//! (`finished`), or columns and partial aggregates (`split`).
+//! Pushes joins on sharding keys down: each shard joins and groups its own rows, and the answering server combines the
+//! results. Only those are transferred, and the joins use the indexes of the real tables. The shards send either
+//! finished rows (`finished`), or columns and partial aggregates (`split`).
 //!
 //! This applies only where it cannot change the result. Otherwise the answering server reads each table by itself.
 
@@ -88,7 +88,7 @@ pub fn push_down(
         return done;
     }
     for block in outermost_first(statement) {
-        // Skip a subquery that was already pushed down as part of an enclosing unit.
+        // Skip a subquery that already runs in the shards as part of an enclosing query block.
         let is_done = |it: &TableId| done.contains(it);
         if block.tables.iter().any(is_done) {
             continue;
@@ -119,7 +119,7 @@ fn needs_union(table: &RoutedTable<'_>, set: usize) -> bool {
     }
 }
 
-/// The blocks, each after any that could push it down as its own part. So a common table expression follows its users.
+/// The query blocks, outermost first. A common table expression comes after the blocks that use it.
 fn outermost_first<'a>(statement: &Statement<'a>) -> Vec<&'a Block> {
     let tree = statement.tree;
     let nodes = tree.descendants(tree.root());
@@ -210,7 +210,7 @@ impl<'s, 'a> Pushdown<'s, 'a> {
             && needed(self.statement, table).is_ok_and(|it| it.columns.iter().any(|it| is_date(it)))
     }
 
-    /// Whether other replica sets have more than one of the unit's shards.
+    /// Whether more than one of the query block's shards is on a replica set other than `set`.
     fn has_far_shards(&self, set: usize) -> bool {
         let anchor = self.unit.anchor;
         let sets = anchor

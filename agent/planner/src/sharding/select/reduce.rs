@@ -27,11 +27,11 @@ use crate::sharding::refusal::Refusal;
 use crate::sharding::route::joins::{follow_joins, sharding_key_of};
 use crate::sharding::table::RoutedTable;
 
-/// With at most this many rows, reading the table costs less than a probe to reduce it.
+/// With at most this many rows, reading a whole table costs less than an extra query for join keys to filter it.
 const FEW_ROWS: u64 = 200;
 /// A table with at most this many rows is probed just to find out which shards they are in.
 const ROWS_TO_LOCATE: u64 = 32;
-/// A table whose known cost is below this is visited without asking MySQL for estimates.
+/// A table whose known cost (roughly, in rows) is below this has its join keys read without an EXPLAIN first.
 const CHEAP: u64 = 500;
 
 /// Adds conditions to the tables, and narrows their shards. If it returns SQL, that must be planned instead.
@@ -117,7 +117,7 @@ pub fn may_reduce(statement: &Statement<'_>, all: &[RoutedTable<'_>]) -> bool {
         })
 }
 
-/// Reduces the tables. If joining only a table's first rows gives too few results, it repeats with more of them.
+/// Adds join-key conditions to the tables. If a table's first rows give too few results, repeats with more rows.
 fn reduce_until_enough<'a>(
     statement: &Statement<'a>,
     all: &[RoutedTable<'a>],
@@ -159,7 +159,7 @@ fn reduce_until_enough<'a>(
     }
 }
 
-/// One pass over the tables. All lists are in the order of `all`.
+/// One pass that sends join keys from table to table. Each per-table list is in the order of `all`.
 struct Reducer<'s, 'a> {
     statement: &'s Statement<'a>,
     all: Vec<RoutedTable<'a>>,
@@ -169,7 +169,7 @@ struct Reducer<'s, 'a> {
     /// Each table's estimated size. `None` if it is not known without asking a server.
     sizes: Vec<Option<Size>>,
     is_visited: Vec<bool>,
-    /// Whether each table has been probed. A probed table gets no further conditions.
+    /// Whether each table's join keys have been read. After that, the table gets no further conditions.
     is_probed: Vec<bool>,
     /// Pairs of table indexes: a source, and a target that the source's keys have reduced.
     passed: Vec<(usize, usize)>,
@@ -179,7 +179,7 @@ struct Reducer<'s, 'a> {
 }
 
 impl<'s, 'a> Reducer<'s, 'a> {
-    /// The join edges from a table to those that can still be reduced, except to those that have reduced it.
+    /// The join edges from `source` to tables that can still get conditions, except tables that sent it their keys.
     fn open_edges(&self, source: usize) -> impl Iterator<Item = &'s Edge<'a>> {
         self.edges.iter().filter(move |it| {
             let target = it.target.table;
@@ -189,7 +189,7 @@ impl<'s, 'a> Reducer<'s, 'a> {
         })
     }
 
-    /// The table whose keys are cheapest to find.
+    /// The next table to read join keys from: the one where that is cheapest.
     fn next(&mut self) -> Result<Option<usize>, Refusal> {
         let is_source = |it: &usize| {
             !self.is_visited[*it]
@@ -221,7 +221,7 @@ impl<'s, 'a> Reducer<'s, 'a> {
         self.next()
     }
 
-    /// Whether reducing the edge's target helps: it is read as a union, or it is joined to further tables.
+    /// Whether filtering the edge's target table helps: it is read as a union of shards, or joined to further tables.
     fn may_gain(&self, edge: &Edge<'_>) -> bool {
         let (index, source) = (edge.target.table, edge.source.table);
         let target = &self.all[index];
@@ -343,7 +343,7 @@ impl<'s, 'a> Reducer<'s, 'a> {
         // With few rows, sending their keys is cheaper for the shards than a semi-join.
         let sent = if rows <= FEW_ROWS { edges } else { &wanted[..] };
         let mut columns = source_columns(sent.iter().copied());
-        // Also read primary keys, to refetch rows that were costly to find. Not for very many: join keys likely repeat.
+        // Also read primary keys, to find these rows again cheaply. Not for many rows: join keys likely repeat.
         let expects_repeats = rows > rows_max / 2 && rows > FEW_ROWS;
         let primary = keys::primary(statement, table)?.filter(|it| {
             !expects_repeats
@@ -368,7 +368,7 @@ impl<'s, 'a> Reducer<'s, 'a> {
         Ok(found)
     }
 
-    /// Adds the source to the target's conditions as a subquery on all their join columns. False if that drops no row.
+    /// Filters the edge's target table by a subquery on its source table. Returns false if that would drop no row.
     fn join_in_shards(&mut self, edge: &Edge<'a>, edges: &[&Edge<'a>]) -> bool {
         let is_same = |it: &&Edge<'a>| it.target.table == edge.target.table;
         let same: Vec<&Edge<'a>> = edges.iter().copied().filter(is_same).collect();

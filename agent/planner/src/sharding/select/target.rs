@@ -53,7 +53,7 @@ impl Target {
         }
     }
 
-    /// The target that holds the given shard.
+    /// The replica set and schema of the given shard.
     pub fn at(keyspace: &Keyspace<'_>, shard: usize) -> Self {
         let home = &keyspace.shards[shard];
         Target {
@@ -132,7 +132,7 @@ impl Target {
     }
 }
 
-/// Replaces a table by one shard's table or a union. For a union, returns the conditions left to its branches.
+/// Replaces a table by one shard's table or a union of shards. For a union, returns the conditions its branches apply.
 fn put(
     statement: &Statement<'_>,
     table: &RoutedTable<'_>,

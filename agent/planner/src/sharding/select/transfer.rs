@@ -21,12 +21,12 @@ const VARCHAR_MAX: usize = 16_000;
 /// The maximum number of bytes in one character.
 const CHARACTER_LENGTH_MAX: usize = 4;
 
-/// The select list that reads a row in its transfer form.
+/// The select list that encodes each column for transfer to another server.
 pub fn select_list(statement: &Statement<'_>, columns: &[&Column]) -> Vec<u8> {
     let is_query = statement.kind() == NodeKind::Query;
     let list = columns.iter().map(|column| {
         let form = match form(column) {
-            // A query returns local time, so the hour that repeats when daylight saving ends need not be told apart.
+            // A SELECT returns TIMESTAMPs in local time anyway, so the repeated hour when DST ends is harmless.
             Form::Timestamp if is_query => &Form::DateTime,
             form => form,
         };
@@ -35,7 +35,7 @@ pub fn select_list(statement: &Statement<'_>, columns: &[&Column]) -> Vec<u8> {
     list.collect::<Vec<_>>().join(", ").into_bytes()
 }
 
-/// A SELECT over the rows of a fetch; without `fetch`, it returns no rows.
+/// A SELECT that reads rows fetched from another server, using JSON_TABLE. Without `fetch`, it returns no rows.
 pub fn arrived(columns: &[&Column], fetch: Option<usize>) -> Text {
     let (mut list, mut types, mut zeros) = (Vec::new(), Vec::new(), Vec::new());
     let mut fixed = Vec::new();
@@ -67,8 +67,8 @@ pub fn arrived(columns: &[&Column], fetch: Option<usize>) -> Text {
                 ));
                 format!("INSERT(k{at}, 1, 1, CONVERT(UNHEX(c{at}) USING {charset}))")
             }
-            // Strict mode rejects 0000-00-00 as text, but not from a false EXISTS column. That raises a warning, so it
-            // is used only for rows with a zero date.
+            // Strict mode rejects 0000-00-00 as text, but accepts the 0 of a JSON_TABLE `EXISTS PATH` column as that
+            // date. This raises a warning, so it is used only for rows with a zero date.
             _ if is_date(column) => {
                 let place = zeros.len();
                 zeros.push(format!(
@@ -111,7 +111,7 @@ fn type_of(column: &Column) -> String {
         _ => "longtext".to_owned(),
     };
     let characters = match column.kind {
-        // The definition's length bounds every member, even one that `information_schema` shows as `?`.
+        // No ENUM or SET value is longer than the type's definition, even if `information_schema` shows it as `?`.
         ColumnKind::Named => Some(column.definition.len()),
         ColumnKind::Vector => None,
         _ => column.size(0),

@@ -81,7 +81,7 @@ impl<'s, 'a> UnionBranches<'s, 'a> {
     }
 }
 
-/// Whether each branch gets the LIMIT of the table's block.
+/// Whether each shard's branch of the table's UNION gets the LIMIT of the enclosing SELECT.
 pub fn limits_rows(statement: &Statement<'_>, table: &RoutedTable<'_>) -> bool {
     let filters = statement.names.filters.iter();
     first_rows(

@@ -81,7 +81,7 @@ pub fn collated(kind: &str, column: &Column) -> String {
     }
 }
 
-/// The most demanding way in which a statement may use a column.
+/// How a statement uses a column, which decides whether the column's type must be restored after a UNION.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Usage {
     /// The column is only returned to the client, unchanged.

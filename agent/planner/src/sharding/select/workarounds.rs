@@ -132,7 +132,7 @@ fn filters_union(statement: &Statement<'_>, subquery: NodeId) -> bool {
     })
 }
 
-/// Casts BIGINT UNSIGNED in `> ALL (..)`: if nullable, as in a union, MySQL reads its upper half as negative.
+/// Casts BIGINT UNSIGNED in `> ALL (..)`: if it is nullable, as in a union, MySQL reads values from 2^63 as negative.
 fn put_decimals(statement: &Statement<'_>, all: &[RoutedTable<'_>], splices: &mut Splices) {
     let tree = statement.tree;
     let nodes = tree.descendants(tree.root());
@@ -194,7 +194,7 @@ fn put_zero_dates(statement: &Statement<'_>, all: &[RoutedTable<'_>], splices: &
     }
 }
 
-/// Refuses ROLLUP with a constant key or in a UNION: the key in totals and the date of times vary with MySQL's plan.
+/// Refuses ROLLUP with a constant GROUP BY key or in a UNION, where the result varies with MySQL's execution plan.
 fn check_rollups(statement: &Statement<'_>) -> Result<(), Refusal> {
     let tree = statement.tree;
     for block in &statement.names.blocks {

@@ -113,7 +113,7 @@ impl<'a> Literals<'a> {
         parts.try_fold(first, |so_far, it| apply(so_far, it?))
     }
 
-    /// Converts a literal as the column would store it. A number matches many strings, but is stored as one.
+    /// Converts a literal as INSERT would. In a text column, 1 is stored as '1', though it compares equal to '01' too.
     pub fn stored(self, node: NodeId, kind: ColumnKind) -> Key<'a> {
         let text = self.tree.span(self.tree.bare(node)).of(self.sql);
         let is_plain = matches!(text, [b'0'] | [b'1'..=b'9', ..])

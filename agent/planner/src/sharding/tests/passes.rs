@@ -1,4 +1,4 @@
-//! Tests of the loop that runs the passes, and of how questions find their answers.
+//! Tests of the loop that runs the planner's passes, and of how stored query results are matched to their requests.
 
 use super::*;
 use crate::sharding::context::Statement;
@@ -22,7 +22,7 @@ fn in_context(
     )
 }
 
-/// The passes that acted, or the refusal.
+/// Plans `sql`, and returns the names of the passes that acted on it, or the error message.
 fn run(passes: &[Pass], sql: &str) -> String {
     let plan = in_context(&Answers::default(), |it| {
         pass_loop::plan(it, passes, sql.as_bytes())
@@ -84,7 +84,7 @@ fn endless_rewrites_and_endless_nesting_are_refused() {
 }
 
 #[test]
-fn the_bound_counts_depth_and_not_the_number_of_nested_statements() {
+fn the_rewrite_limit_counts_depth_and_not_the_number_of_nested_statements() {
     let many = |statement: &Statement<'_>| {
         let texts = vec![statement.sql.to_vec(); 2 * REWRITES_MAX];
         nested(statement, texts, |_| Ok(Route::Anywhere))
@@ -118,7 +118,7 @@ fn options_decide_which_texts_a_pass_gets() {
         ]),
         "repeat finish"
     );
-    // Only the nested statement gets past `finish`, and is refused.
+    // `finish` takes only the outermost statement, so the nested one reaches the pass `refuse`.
     let passes = |options| [NEST.with(options), FINISH.with(&[Outermost]), REFUSE];
     assert_eq!(run(&passes(&[Once, Optional])), "nest refuse finish");
     assert!(run(&passes(&[Once])).ends_with(": this"));
@@ -129,7 +129,7 @@ fn query(expression: &str) -> Query {
 }
 
 #[test]
-fn an_answer_belongs_to_its_question_in_any_order() {
+fn stored_answers_are_matched_to_planner_questions_regardless_of_order() {
     let row = |value: &str| vec![vec![Vec::from(value)]];
     let mut answers = Answers::default();
     for (expression, value) in [("@b", "2"), ("UUID()", "x"), ("@a", "1"), ("UUID()", "y")] {

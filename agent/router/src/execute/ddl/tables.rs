@@ -148,7 +148,7 @@ impl<'a> DdlRun<'_, 'a> {
         Sequences::new(self.executor)
     }
 
-    /// Whether CREATE TABLE's table already exists in the first and last shard. MySQL's note about it can be disabled.
+    /// Whether the table to create exists in the first and last shard. MySQL's "already exists" note may be disabled.
     async fn has_created_table(&self, tables: &TableDdl) -> Result<[bool; 2], Failure> {
         let (Verb::CreateTable, [name]) = (tables.changes.verb, &tables.changes.tables[..]) else {
             return Ok([false; 2]);
@@ -252,7 +252,7 @@ impl<'a> DdlRun<'_, 'a> {
         Ok(None)
     }
 
-    /// Does the follow-up work once all shards have run the DDL. `all` describes its vschema tables before the change.
+    /// Updates lookup tables and id counters once all shards have run the DDL. `all` describes the tables before it.
     async fn follow_tables(
         &mut self,
         tables: &TableDdl,

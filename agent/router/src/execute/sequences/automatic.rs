@@ -17,7 +17,7 @@ use crate::catalog::sequences::lease;
 use crate::error::RouterError;
 
 pub const COUNTER_TABLE: &[u8] = vt_planner::sharding::COUNTER_TABLE.as_bytes();
-/// Returned to [`CounterRow::raise`] instead of the next id during a lease. A real next id is at least 2 there.
+/// What the UPDATE in [`CounterRow::raise`] returns while a router has ids reserved. Real results are at least 2.
 const IS_LEASED: u64 = 1;
 
 pub struct CounterRow<'a> {
@@ -52,7 +52,7 @@ impl CounterRow<'_> {
         self.update(&change).await
     }
 
-    /// Raises the counter to at least `next`, and returns it. `None` if a router still has a lease on lower ids.
+    /// Raises the counter to at least `next`, and returns it. `None` if a router may still use lower reserved ids.
     pub async fn raise(&self, next: u64) -> Result<Option<u64>, Failure> {
         let raised = format!("GREATEST(next_id, {next})");
         let change = format!(

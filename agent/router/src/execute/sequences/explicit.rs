@@ -59,7 +59,7 @@ impl Sequences<'_, '_> {
             match self.cache_of(route.name.as_str(), sequence).await {
                 Ok(_) if home.is_none() => home = Some(route.name.to_string()),
                 Err(Failure::Answer(error)) if error.code() == NO_SUCH_TABLE => {}
-                // A second such table, or one that this user cannot see, could generate the same ids.
+                // If several keyspaces have the sequence table, or may have it unseen by this user, ids could repeat.
                 _ => return Err(unclear().into()),
             }
         }

@@ -44,7 +44,7 @@ impl Packed {
         self.socket.tls()
     }
 
-    /// `received` holds bytes that were already read from the socket.
+    /// Adds compression to `socket`. `received` holds bytes that were already read from it.
     pub fn new(socket: Socket, algorithm: Algorithm, received: Vec<u8>, memory: Share) -> Self {
         Self {
             socket,

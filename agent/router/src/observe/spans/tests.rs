@@ -24,7 +24,7 @@ fn wire(payload: &[u8]) -> Vec<u8> {
     wire
 }
 
-/// The client's trace context in a COM_QUERY, and the payload that the server gets if the span is `OWN`.
+/// Returns the client's trace context in a COM_QUERY, and the payload rewritten with the router's context `OWN`.
 fn told(payload: &[u8], text_length: usize, capabilities: Capabilities) -> (Named, Vec<u8>) {
     let mut wire = wire(payload);
     let text = wire.len() - text_length;
@@ -55,7 +55,7 @@ fn the_server_gets_the_trace_context_exactly_once() {
             Some(CLIENT),
             "SELECT 1 /*a='b',traceparent='OWN'*/",
         ),
-        // With a comment in front, these would no longer be errors.
+        // Empty statements get no trace comment, which would hide their error.
         ("", None, ""),
         (" ; SELECT 1", None, " ; SELECT 1"),
         (

@@ -14,7 +14,7 @@ use vt_wire::error_code::{self, ErrorCode};
 
 /// The log target by which filters and log shippers select audit lines.
 const TARGET: &str = "vt_router::audit";
-/// About 50,000 lines of short statements.
+/// The audit queue's size limit in bytes: about 50,000 lines of short statements.
 const QUEUE_BYTES_MAX: usize = 16 << 20;
 /// How long an idle writer waits before it looks for dropped lines again.
 const IDLE_PERIOD: Duration = Duration::from_secs(1);
@@ -47,7 +47,7 @@ pub enum AuditResult {
     Unknown,
 }
 
-/// One line. No field holds a literal or the text of an error, which may quote one.
+/// One line of the audit log. No field holds a SQL literal, or an error message, which may quote one.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Entry {
     pub began: SystemTime,
@@ -71,7 +71,7 @@ impl Entry {
         size_of::<Self>() + self.user.len() + self.database.len() + self.statement.capacity()
     }
 
-    /// Texts are passed as strings, which both formats of the log quote and escape.
+    /// Logs the entry. Text fields are passed as strings, so that both log formats quote and escape them.
     fn write(&self) {
         let event = match self.event {
             Event::Login => "login",

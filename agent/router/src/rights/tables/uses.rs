@@ -37,9 +37,9 @@ pub(super) enum Uses {
 
 type Dialect<'a> = (&'a LexOptions, Modes);
 
-/// `own` is the session's keyspace.
+/// The tables that a statement uses, with the rights that it needs on each. `own` is the session's keyspace.
 pub(super) fn uses(statement: &Statement, sql: &[u8], own: &str, dialect: Dialect<'_>) -> Uses {
-    // The router cannot see which tables such a statement uses, or MySQL grants what it needs only on schemas.
+    // Statements with these traits use tables that the router cannot see, or need schema-level privileges.
     let opaque = Traits::OPEN_VERSION_COMMENT
         | Traits::UNCLEAR
         | Traits::STORED_FUNCTION

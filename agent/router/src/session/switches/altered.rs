@@ -56,7 +56,7 @@ impl SwitchFollower<'_> {
         self.known.altered = all;
     }
 
-    /// Whether the command could reach a table after its switch, and before the router hears of that.
+    /// Whether the command names a table that an online ALTER may swap before this router is told.
     pub(super) fn races_switch(&self) -> bool {
         let imminent = self.worker.topology.alters().imminent();
         imminent.iter().any(|it| self.names_table(&it.1))

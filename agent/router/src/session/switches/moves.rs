@@ -33,8 +33,8 @@ impl SwitchFollower<'_> {
                 .any(|it| matches!(it.kind, Kind::Execute { .. } | Kind::Call))
     }
 
-    /// A statement that finds a shard closed waits for the switch. But if its transaction has used other moving shards,
-    /// the switch would wait for it in turn, so the transaction is rolled back.
+    /// Rolls back a transaction that has used shards being moved and now finds one closed. Otherwise it would deadlock:
+    /// the statement waits for the move's switch, and the switch waits for the transaction.
     pub(super) fn end_if_in_the_way(&mut self) {
         if self.known.replans == 0 {
             self.known.used_moving_shards = self.state.common.uses_moving_shards.get();
@@ -114,7 +114,7 @@ impl SwitchFollower<'_> {
         let is_own = self.state.database_name() == name;
         let has_lost_locks =
             is_own && has_first_moved && self.transaction.has_locks_at(self.state, from);
-        // Planned statements can use more connections. Others need the first shard, or the session's chosen one.
+        // Sharded plans can use extra connections. Other statements need the first shard, or the one chosen with USE.
         let home = find_replica_set(now, self.state.database(), &[]).ok();
         let has_home_moved = home.is_some_and(|(set, schema)| {
             set.name != *from

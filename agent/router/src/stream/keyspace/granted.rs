@@ -30,7 +30,7 @@ impl GrantedTables {
         self.only.as_ref().is_none_or(|it| it.contains(&key()))
     }
 
-    /// Whether the reader gets a statement: DDL of one of its tables, which it needs to decode their rows.
+    /// Whether to send a statement to the client: only DDL of tables it may read, needed to decode their rows.
     pub fn has_statement(&self, sql: &[u8]) -> bool {
         if self.only.is_none() {
             return true;

@@ -13,10 +13,10 @@ use crate::stream::fold::{Folded, Folder, gtid_of, split};
 use crate::stream::past::Past;
 use crate::stream::{Stop, unreadable};
 
-/// How many of a server's newest transactions to read. The first count that stays within the time window is used.
+/// The numbers of recent transactions to try rereading. The largest that stays within the time window is used.
 const DEPTHS: [u64; 5] = [10_000, 1_000, 100, 10, 1];
 
-/// The commit time of the oldest of these transactions.
+/// The commit time of the oldest transaction in `gtids`.
 async fn first_time(past: &Past<'_>, gtids: &GtidSet) -> Result<u64, Stop> {
     let mut events = past.open(gtids.clone()).await?;
     while let Some((event, _)) = events.next().await? {
@@ -58,7 +58,7 @@ struct Learner {
     reader: StreamReader,
     feed: Feed,
     skipped: GtidSet,
-    /// The version number of the first row that this learner recorded.
+    /// The sequence number, in `RecentRows`, of the first row that this learner recorded.
     first: u64,
 }
 
@@ -101,7 +101,7 @@ impl Learner {
                     Folded::Commit(commit) => commit,
                 };
                 let Some(mut branch) = commit.branch.take() else {
-                    // This branch has held its row locks since before the rows learned here were inserted.
+                    // Skip this XA branch: it has held its row locks since before the remembered rows were inserted.
                     continue;
                 };
                 let (head, end) = commit.frame(&branch).map_err(unreadable)?;

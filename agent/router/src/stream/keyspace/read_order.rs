@@ -16,10 +16,10 @@ use crate::stream::fold::Gtid;
 pub struct ReadOrder {
     /// The replica sets that hold the keyspace's shards now.
     present: BTreeSet<ReplicaSetName>,
-    /// The handovers that the client has not reached, oldest first.
+    /// The shard moves between replica sets that the client's position has not reached, oldest first.
     pending: VecDeque<Handover>,
     known: u64,
-    /// The transactions up to the last handover that the client has reached.
+    /// The GTIDs up to the last shard move that the client's position has reached.
     pub passed: GtidSet,
 }
 
@@ -38,10 +38,10 @@ impl ReadOrder {
         self.known = keyspace.handovers.last().map_or(0, |it| it.number);
     }
 
-    /// Removes the pending handovers that the position `have` has reached. Returns whether there were any.
+    /// Removes the pending shard moves that the GTID position `have` has reached. Returns whether there were any.
     pub fn advance(&mut self, have: &mut GtidSet) -> bool {
         let count = self.pending.len();
-        // A client that began on the new replica set, after the whole keyspace had arrived there, is past all earlier ones.
+        // A client that started on the new replica set after the whole keyspace had moved skips all earlier moves.
         let is_start = |it: &Handover| {
             let of_old = it.closed_at.subtract(&it.opened_at);
             it.are_first
@@ -63,7 +63,7 @@ impl ReadOrder {
                 .passed
                 .union(&passed.closed_at)
                 .union(&passed.opened_at);
-            // Before the handover, the new replica set's log has only copied rows, and may have been purged.
+            // Before the move's switch, the new replica set's log has only copied rows, and may have been purged.
             if passed.are_first {
                 *have = have.union(&passed.opened_at);
             }
@@ -71,7 +71,7 @@ impl ReadOrder {
         self.pending.len() < count
     }
 
-    /// The replica sets that held the shards before the pending handovers.
+    /// The replica sets that held the shards before the moves that the client has yet to reach.
     pub fn sets(&self) -> BTreeSet<ReplicaSetName> {
         let mut sets = self.present.clone();
         for handover in self.pending.iter().rev() {

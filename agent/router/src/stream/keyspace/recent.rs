@@ -10,10 +10,10 @@ use std::rc::Rc;
 
 use vt_wire::binlog::rows::keyed::{Change, KeyedTable};
 
-/// How long rows are remembered. A transaction's two parts are milliseconds apart, unless a failover intervenes.
+/// How long rows are remembered. A moved row's INSERT and DELETE are milliseconds apart, except in a failover.
 pub const WINDOW_US: u64 = 600_000_000;
 const ROW_BYTES_MAX: usize = 32 << 20;
-/// The memory limit for keys. They are kept longer than their rows, so that a missing row ends the stream.
+/// The memory limit for primary keys. Keys outlive their rows, so that a needed but evicted row is detected.
 const KEY_BYTES_MAX: usize = 32 << 20;
 /// The memory that a `Version` takes besides its key and its row.
 const OVERHEAD_BYTES: usize = 160;
@@ -51,18 +51,18 @@ pub struct Forgotten;
 
 #[derive(Default)]
 pub struct RecentRows {
-    /// The tables, by shard and name. The row versions share them.
+    /// The table definitions, by shard and name, shared by the remembered rows.
     tables: BTreeMap<(Name, Name), Rc<Table>>,
     /// The tables of the open transaction, by table id.
     open: BTreeMap<Vec<u8>, Rc<Table>>,
     time_us: u64,
-    /// The number of the next version.
+    /// The sequence number that the next remembered row gets.
     pub next: u64,
     versions: BTreeMap<u64, Version>,
     rows: BTreeMap<u64, Vec<u8>>,
-    /// The version numbers, by key and shard.
+    /// The sequence number of each remembered row, by key and shard.
     numbers: BTreeMap<(Name, Name), u64>,
-    /// A table's versions below this number may no longer be current.
+    /// For each table, a sequence number: remembered rows with a lower one may be out of date.
     outdated: BTreeMap<(Name, Name), u64>,
     key_bytes: usize,
     row_bytes: usize,
@@ -75,7 +75,7 @@ impl RecentRows {
         self.trim();
     }
 
-    /// `map` is the table map as the client gets it.
+    /// Records a table map event. `map` is the event as it is sent to the client.
     pub fn take_table(&mut self, (shard, name): (&[u8], &[u8]), map: &[u8], has_checksum: bool) {
         let Ok(Some(layout)) = KeyedTable::parse(map, has_checksum) else {
             return;
@@ -95,7 +95,7 @@ impl RecentRows {
         self.tables.insert(names, table);
     }
 
-    /// Returns the events that must follow this one.
+    /// Remembers a row event's rows. Returns extra events to send after it, to restore rows that changed shard.
     pub fn take_rows(
         &mut self,
         event: &[u8],

@@ -44,7 +44,7 @@ pub struct Rewriter {
     keyspace: String,
     pub reference_tables: Vec<Vec<u8>>,
     pub granted: GrantedTables,
-    /// Set while the keyspace is on several replica sets.
+    /// The recently written rows. Tracked only while the keyspace is on several replica sets.
     pub recent: Option<RecentRows>,
     /// The first format description of any source, and whether it announces checksums.
     format: Option<(Vec<u8>, bool)>,
@@ -75,7 +75,7 @@ impl Rewriter {
         }
     }
 
-    /// A rewriter for another log of the keyspace, which takes over the recent rows.
+    /// Creates a second rewriter for the same keyspace, and moves the recently written rows into it.
     pub fn lend_recent(&mut self) -> Self {
         Self {
             reference_tables: self.reference_tables.clone(),
@@ -154,7 +154,7 @@ impl Rewriter {
         };
     }
 
-    /// Discards the open transaction. False if the client has part of it, which only a disconnect discards.
+    /// Discards the open transaction. False if the client has received part of it, and must be disconnected.
     pub fn forget_transaction(&mut self) -> bool {
         !std::mem::take(&mut self.open).is_sent_in_part
     }

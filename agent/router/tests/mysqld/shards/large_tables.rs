@@ -15,7 +15,7 @@ const ROWS: u64 = 20_000;
 /// The most rows that a statement may read: a twentieth of one table.
 const ROWS_READ_MAX: u64 = ROWS / 20;
 
-/// Name, sharding key, definition, and the values of row `n`.
+/// The test tables. Each has a name, a sharding key, a definition, and SQL for the values of row number `n`.
 const TABLES: [(&str, &str, &str, &str); 4] = [
     (
         "buyer",
@@ -52,7 +52,7 @@ const QUERIES: [&str; 15] = [
         WHERE a.sku = 'S14' ORDER BY 1",
     "SELECT s.id, b.email FROM sale s JOIN buyer b ON b.id = s.buyer_id ORDER BY s.made DESC LIMIT 10",
     "SELECT l.id, a.sku FROM line l LEFT JOIN article a ON a.id = l.article_id ORDER BY l.id DESC LIMIT 5, 10",
-    // The filter drops two of three rows, so the first attempt returns too few.
+    // The filter drops two of three rows, so the router's first batch has too few rows for the LIMIT.
     "SELECT l.id, a.sku FROM line l JOIN article a ON a.id = l.article_id WHERE a.stock = 0 ORDER BY l.id DESC LIMIT 20",
     "SELECT a.id, (SELECT COUNT(*) FROM line l WHERE l.article_id = a.id) FROM article a ORDER BY a.id LIMIT 10",
     "SELECT sku FROM article WHERE id IN (SELECT article_id FROM line WHERE buyer_id = 8) ORDER BY id",
@@ -146,7 +146,7 @@ async fn typical_statements_read_no_whole_table() {
             "prepared: {sql}"
         );
     }
-    // The session must not be pinned to a connection, because it would then get no snapshot either.
+    // The session must not be pinned to a connection: a pinned session's multi-step query gets no snapshot.
     let explained: Vec<(String, String)> = bed.spread.query("VEXPLAIN SELECT 1").await.unwrap();
     assert!(
         explained.iter().any(|it| it.1 == "any pooled connection"),
@@ -222,7 +222,7 @@ async fn steps_are_listed(bed: &mut Testbed) {
     );
 }
 
-/// The join waits for a locked table after it has read the first keys. Meanwhile another session changes those.
+/// Checks that all steps of a join use one snapshot, by changing its keys while it waits for a locked table.
 async fn all_steps_see_one_snapshot(bed: &mut Testbed) {
     let sql =
         "SELECT s.id, l.id FROM sale s LEFT JOIN line l ON l.sale_id = s.id WHERE s.number = 'N5'";

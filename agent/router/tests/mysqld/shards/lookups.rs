@@ -1,5 +1,5 @@
-//! A consistent lookup whose table is sharded by the same function as its owner: a login is stored in the shard where a
-//! member with that id would be.
+//! Tests a consistent lookup vindex whose lookup table uses the same sharding function as the table that owns it: a
+//! login's row is in the shard where a member with that id would be.
 
 use mysql_async::Conn;
 use mysql_async::prelude::Queryable;

@@ -7,7 +7,7 @@ use super::{Testbed, run};
 
 const FOUND: &str = "SELECT FOUND_ROWS() AS found";
 
-/// `product` needs about 21,000 rows, so that deep pages get bounds.
+/// Compares LIMIT queries with one server's. `product` needs about 21,000 rows, to test the plan for large offsets.
 pub async fn have_the_rows_and_counts_of_one_server(bed: &mut Testbed) {
     for select in [
         "SELECT id, name FROM product ORDER BY id DESC LIMIT 3 OFFSET 2",

@@ -1,5 +1,5 @@
-//! Statements that read rows while they are planned: large answers, the session's settings, and the side connection of
-//! a job queue.
+//! Tests statements that read rows while they are planned: large results, the session's settings, and the extra
+//! connection that a job queue query uses.
 
 use std::time::Duration;
 
@@ -73,7 +73,7 @@ async fn a_queue_passes_a_waiting_alter(bed: &mut Testbed) {
     let mut other = session(bed).await;
     let mut admins = [bed.servers[0].admin().await, bed.servers[1].admin().await];
     run(&mut bed.spread, "BEGIN").await;
-    // After a plain read, one server too would report a deadlock with the ALTER.
+    // Use a locking read: after a plain read, even an unsharded server would report a deadlock with the ALTER.
     run(&mut bed.spread, "SELECT COUNT(*) FROM product FOR UPDATE").await;
     let work = async {
         while number(&mut admins[0], WAITING).await + number(&mut admins[1], WAITING).await == 0 {

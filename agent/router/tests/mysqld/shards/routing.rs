@@ -51,7 +51,7 @@ async fn a_held_statement_runs_where_its_shard_has_moved() {
     assert_eq!(number(&mut bed.spread, amount).await, 40);
 }
 
-/// After a new revision, one statement reloads the table's columns. Other cached plans stay unless the columns changed.
+/// After a routing change, one statement reloads the table's columns. Other cached plans stay unless those changed.
 pub async fn cached_plans_outlive_a_revision(bed: &mut Testbed) {
     let all = ["name", "amount", "id"].map(|it| format!("SELECT {it} FROM product WHERE id = 1"));
     let plans_for_all = async |bed: &mut Testbed| {

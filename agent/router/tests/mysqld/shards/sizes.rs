@@ -6,7 +6,7 @@ use mysql_async::{Conn, Error};
 use super::{Testbed, number};
 use crate::server::TestRouter;
 
-/// A chain of common table expressions. Each reads the previous one, for which `@` stands in `from`.
+/// A chain of common table expressions. In the FROM clause `from`, `@` stands for the previous expression's name.
 fn chain(length: usize, from: &str) -> String {
     let link = |at: usize| {
         format!(

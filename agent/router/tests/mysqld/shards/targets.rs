@@ -16,7 +16,7 @@ async fn ids(session: &mut Conn, sql: &str) -> Vec<u8> {
 }
 
 pub async fn choose_shards(bed: &mut Testbed) {
-    // 1 and 2 lie in -40, 3 in 40-80, 4 and 6 in c0-.
+    // Rows 1 and 2 are in shard `-40`, row 3 in `40-80`, and rows 4 and 6 in `c0-`.
     let mut range = Conn::new(bed.router.options("spread[40-]")).await.unwrap();
     assert_eq!(ids(&mut range, "SELECT id FROM product").await, [3, 4, 6]);
     assert_eq!(

@@ -47,7 +47,7 @@ fn assert_same(what: &str, found: &[Vec<Value>], expected: &[Vec<Value>]) {
     }
 }
 
-/// Compares a table in both keyspaces. Without ORDER BY, each server returns its own rows and none are copied.
+/// Compares a table in the sharded and unsharded keyspace. No ORDER BY, so no rows are copied between servers.
 async fn assert_stored(bed: &mut Testbed, list: &str, table: &str, what: &str) {
     let mut both = Vec::new();
     for session in [&mut bed.spread, &mut bed.whole] {
@@ -232,7 +232,7 @@ pub async fn are_refused_by_name_where_they_would_change(bed: &mut Testbed) {
             "doc" => "SELECT * FROM sample ORDER BY id + 0 LIMIT 5",
             _ => "SELECT * FROM sample ORDER BY id LIMIT 5",
         };
-        // A query shows the local time of a TIMESTAMP, and that is right.
+        // Skip the SELECT for the TIMESTAMP column: a query correctly shows its local time, and need not fail.
         let query = (column != "seen").then_some(query);
         for sql in [
             "UPDATE sample SET id = 6 WHERE id = 1",

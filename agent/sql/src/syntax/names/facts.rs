@@ -1,5 +1,5 @@
-//! Derives facts about columns from conditions. A fact holds for every row that affects the result, and is derived only
-//! for columns whose table is known.
+//! Derives facts such as "column = constant" from WHERE and ON. A fact holds for every row that affects the result, and
+//! is derived only for columns whose table is known.
 
 use std::ops::Range;
 
@@ -8,7 +8,7 @@ use super::walk::{Joined, Walker};
 use super::{BlockId, ColumnName, Condition, ConditionPlace, Fact, Owner, TableId, Value};
 
 impl Walker<'_> {
-    /// Derives the facts from all conditions. Called after all columns are resolved.
+    /// Derives "column has value" facts from all WHERE and ON conditions. Called after all columns are resolved.
     pub fn add_facts(&mut self) {
         let mut facts = Vec::new();
         for (index, block) in self.names.blocks.iter().enumerate() {

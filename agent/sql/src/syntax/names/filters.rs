@@ -77,7 +77,7 @@ const OF_STATEMENT: [&[u8]; 13] = [
 ];
 
 impl Walker<'_> {
-    /// Collects the filters from all conditions. Called after all columns are resolved.
+    /// Collects the conditions that can filter a single table before the join. Called after all columns are resolved.
     pub fn add_filters(&mut self) {
         let mut filters = Vec::new();
         for (index, block) in self.names.blocks.iter().enumerate() {

@@ -19,8 +19,8 @@ impl Names {
         column
     }
 
-    /// The innermost column to which a fact about this one also applies. Each row of the queries in between must come
-    /// from a single row of its table, and nothing else may read those queries.
+    /// Follows a derived table's column inwards, as far as a condition on it can be pushed down. Each row of the
+    /// queries in between must come from a single row of its table, and nothing else may read those queries.
     pub fn limited(&self, tree: &Tree, sql: &[u8], column: ColumnName) -> ColumnName {
         let mut column = column;
         for _ in 0..self.blocks.len() {
@@ -82,7 +82,7 @@ impl Names {
             }),
         };
         let Some(item) = item else {
-            // `SELECT *` of one table
+            // Handle `SELECT *` from a single table, which passes its columns through unchanged.
             let mut items = tree.children(list);
             let is_star = items.next().map(|it| tree.kind(it)) == Some(NodeKind::Star);
             let [table] = block.tables[..] else {
@@ -113,7 +113,7 @@ impl Names {
         Some(ColumnName { table, name })
     }
 
-    /// The column that the values of a subquery's first column are taken from, if it is of the subquery's own tables.
+    /// The column that supplies a subquery's first result column, if it belongs to one of the subquery's own tables.
     pub fn listed(&self, tree: &Tree, subquery: NodeId) -> Option<ColumnName> {
         let query = tree.children(subquery).next()?;
         let select = tree.child(query, |it| matches!(it, NodeKind::Select { .. }))?;

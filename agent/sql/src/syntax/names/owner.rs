@@ -69,7 +69,7 @@ impl Walker<'_> {
             match (&has[..], &may_have[..]) {
                 ([_], _) if clause == Clause::Having && may_be_item => return Owner::Unknown,
                 ([table], _) => return Owner::Table(*table),
-                // No other table or select item could have the column, so this table must.
+                // Only one table might have the column, and no outer query or select item could, so that table has it.
                 ([], [table]) if outer.is_none() && !may_be_item => return Owner::Table(*table),
                 ([], []) => {}
                 _ => return Owner::Unknown,
@@ -105,7 +105,7 @@ impl Walker<'_> {
             let mut names = using.into_iter().flat_map(|it| self.tree.children(it));
             join.kind == JoinKind::NaturalRight || names.any(|name| self.is(name, column))
         };
-        // The outermost join decides: a RIGHT JOIN replaces the column that the joins on its left have made.
+        // The outermost join decides, because a RIGHT JOIN takes the merged column from its right side.
         let join = self
             .joins_within(block, within)
             .filter(merges)

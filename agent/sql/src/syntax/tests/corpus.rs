@@ -83,6 +83,6 @@ pub fn check_damaged_statements(server: &Server) {
     }
     let found = differences(Some(server), &texts.join("\n"));
     println!("{}", found.join("\n"));
-    // Types and file formats are parsed leniently, so some differ. This limit may only be lowered.
+    // The parser is more lenient than MySQL about types and file formats, so some differ. Never raise this limit.
     assert!(found.len() <= 150, "{} differ", found.len());
 }

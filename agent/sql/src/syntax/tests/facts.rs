@@ -1,5 +1,5 @@
-//! Checks facts against a real server. A fact is true if removing the rows that violate it does not change the result.
-//! So each query runs once unchanged, and once for every fact with a table that has only the rows that satisfy it.
+//! Checks the derived "column has value" facts against a real server: removing the rows that violate one must not
+//! change the result. Each query runs unchanged, and once per fact with only the rows that satisfy it.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -100,7 +100,7 @@ impl Choices {
     }
 }
 
-/// One variant of the query per fact, in which the fact's table has only the rows that satisfy it.
+/// One variant of the query for each derived "column has value" fact, with the table filtered to the matching rows.
 fn without_other_rows(sql: &str) -> Vec<String> {
     let known = known("t1(a, b) t2(b, c) t3(c, d)");
     let tree = parse_in(sql, "").unwrap();

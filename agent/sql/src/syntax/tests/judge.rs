@@ -95,7 +95,7 @@ fn expressions() -> Vec<(String, String)> {
     let in_mode = |mode: &&str| {
         texts
             .iter()
-            // A mode matters only to the operator that it changes.
+            // Test each `sql_mode` only with expressions that use the operator it changes.
             .filter(|text| !mode.contains("PIPES") || text.contains("||"))
             .filter(|text| !mode.contains("HIGH_NOT") || text.contains("not"))
             .map(|text| ((*mode).to_owned(), text.clone()))

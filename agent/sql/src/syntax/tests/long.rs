@@ -5,7 +5,7 @@ use crate::syntax::names::Names;
 
 const PARTS: usize = 50_000;
 
-/// Each form has a prefix, a repeated part, a middle, a second repeated part and a suffix.
+/// Statement patterns, each with a prefix, a repeated part, a middle, a second repeated part and a suffix.
 const FORMS: [[&str; 5]; 15] = [
     [
         "INSERT INTO t VALUES (1)",

@@ -34,7 +34,7 @@ impl Server {
     }
 }
 
-/// One test, because each test runs in its own process and starting a server takes seconds.
+/// All checks are in one test, because each test runs in its own process and starting a server takes seconds.
 #[test]
 #[ignore = "make long SUITE=servers"]
 fn the_parser_agrees_with_mysql() {

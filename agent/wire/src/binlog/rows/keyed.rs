@@ -1,4 +1,4 @@
-//! Reads the changes of a row event by primary key, and builds the events that write one row again.
+//! Reads the row changes in a row event with their primary keys, and builds events that delete and reinsert one row.
 
 use std::collections::BTreeMap;
 
@@ -7,7 +7,7 @@ use crate::binlog::{EVENT_HEADER_LENGTH, EventType, edit};
 use crate::reader::put_lenenc;
 use crate::{Malformed, PayloadReader};
 
-/// The optional table map fields that list the primary key's columns, without and with prefix lengths.
+/// The types of the optional table map fields that list the primary key's columns, without and with prefix lengths.
 const PRIMARY_KEY: u8 = 8;
 const PRIMARY_KEY_WITH_PREFIXES: u8 = 9;
 /// A row event's flags and extra data: end of statement, no foreign key checks, and no extra data.
@@ -101,7 +101,7 @@ impl KeyedTable {
             .ok_or(Malformed("row without columns"))
     }
 
-    /// Encodes a column bitmap and the row as in a row event. Missing columns come from `before`, an earlier result.
+    /// Encodes a column bitmap and the row, as in a row event. Columns that `row` lacks come from the encoded `before`.
     #[must_use]
     pub fn encode(&self, row: &Row<'_>, before: &[u8]) -> Vec<u8> {
         let reader = &mut PayloadReader::new(before);

@@ -20,11 +20,11 @@ pub const IN_UTC: &str = "SET SESSION time_zone = '+00:00'";
 /// Selects the server's time zone, in which replicas and most applications compute generated columns and their indexes.
 pub const IN_SERVER_ZONE: &str = "SET SESSION time_zone = @@GLOBAL.time_zone";
 const NO_SUCH_TABLE: [u16; 2] = [1146, 1049];
-/// The key for the last switch order that this server has acted on.
+/// The control table key for the number of the last order to switch traffic that this server has acted on.
 const ORDER: &str = "order";
-/// The key for the number of transactions that have changed rows of the copy.
+/// The control table key for the number of transactions that have changed rows of the copy.
 const TRANSACTIONS: &str = "transactions";
-/// The key for the server's `max_allowed_packet`, which is stored once a change has exceeded it.
+/// The control table key for the server's `max_allowed_packet`, which is stored once a row change has exceeded it.
 const PACKET_LIMIT: &str = "packet limit";
 
 pub struct Control {
@@ -85,7 +85,7 @@ impl Control {
             table,
             values: values.unwrap_or_default(),
         };
-        // With an older order, a server could hide or reopen shards that have switched since.
+        // Refuse an outdated order: it could make this server hide or reopen shards whose traffic has switched since.
         if control.get(ORDER).map_or(0, number) > job.workflow.order {
             Err(Error::Temporary(
                 "this server has acted on a newer order than the coordinators have; were they restored from an old backup?".to_owned(),
@@ -103,7 +103,7 @@ impl Control {
         self.values.is_empty()
     }
 
-    /// A version that changes with each switch attempt and with each change to the copy's rows.
+    /// A pair of counters that changes with each attempt to switch traffic, and with each change to the copied rows.
     pub fn version(&self) -> [u64; 2] {
         [ORDER, TRANSACTIONS].map(|it| self.get(it).map_or(0, number))
     }
@@ -151,7 +151,7 @@ impl Control {
         ))
     }
 
-    /// Records the switch order. This must precede any report that lets the coordinator switch.
+    /// Records the order to switch traffic. Call it before any report that lets the coordinator complete the switch.
     pub async fn note_switch(&mut self, job: &Job) -> Result<()> {
         if self.get(ORDER).map(number) == Some(job.workflow.order) {
             Ok(())

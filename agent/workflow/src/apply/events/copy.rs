@@ -1,4 +1,4 @@
-//! Copies the rows of the shards from the giver, each shard from one snapshot whose position is known exactly.
+//! Copies the shards' rows from the primary that serves them, each shard from one snapshot at a known GTID position.
 
 use std::time::{Duration, Instant};
 
@@ -153,7 +153,7 @@ impl TableCopier<'_> {
             .await?;
         self.create(schema, &tables).await?;
         if self.job.parks() {
-            // Park the tables only after creating them, because foreign keys follow a rename.
+            // Give the tables their hidden names only after creating them all, because foreign keys follow a rename.
             self.control.session.park_open_tables(self.job).await?;
         }
         let position = open_snapshot(&mut self.reader, &mut self.locker, &tables).await?;
@@ -191,8 +191,8 @@ impl TableCopier<'_> {
             if self.are_equal(table, copy, &all).await? {
                 return Ok(true);
             }
-            // Ordinary columns differ, so the servers' zones do. In UTC, virtual columns' indexes would be wrong
-            // undetectably.
+            // If even ordinary columns differ, the two servers' time zones differ. Do not try UTC then: indexes on
+            // virtual columns could be wrong without the comparison noticing.
             if !self.are_equal(table, copy, &given).await? {
                 break;
             }

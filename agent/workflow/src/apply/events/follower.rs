@@ -1,4 +1,4 @@
-//! Applies the giver's changes of the shards to the taker's copy. The position is stored in the same transactions.
+//! Applies the source primary's row changes to the local copy, storing the GTID position in the same transactions.
 
 use std::time::{Duration, Instant};
 
@@ -35,7 +35,7 @@ pub struct Follower {
     pub source: Session,
     log: BinlogStream,
     pub replay: Replay,
-    /// The GTIDs that the giver is known to have committed. Its binary log may have more, which a failover can undo.
+    /// The GTIDs that the source is known to have committed. Its binary log may have more, which a failover can undo.
     committed: GtidSet,
     position_name: String,
     is_in_transaction: bool,
@@ -45,7 +45,7 @@ pub struct Follower {
     pub inheritance: Option<Session>,
 }
 
-/// The control table key for the GTID position of the current round.
+/// The control table key for the GTID position applied so far. Each switch of traffic starts a new key.
 pub fn position_name(job: &Job) -> String {
     format!("position {}", job.round())
 }
@@ -152,7 +152,7 @@ impl Follower {
 
     /// Ends an XA transaction that came with the clone. Repeating this after a crash is harmless.
     async fn end_inherited(&mut self, sql: &str) -> Result<()> {
-        // Pending changes came earlier, but cannot touch this transaction's rows, which it has kept locked.
+        // Earlier changes need not be committed first: this XA transaction's locks kept them off its rows.
         let Some(session) = &mut self.inheritance else {
             return Ok(());
         };

@@ -1,6 +1,6 @@
-//! The primary that serves the shards. They are closed during a switch, and open under every other order.
+//! A move's source primary (the giver). It blocks writes to the shards while traffic is switched, and only then.
 //!
-//! It never opens them by itself, because it cannot know whether the coordinator has switched.
+//! It unblocks them only on a new order, because it cannot know whether the coordinator has completed the switch.
 
 use std::time::{Duration, Instant};
 
@@ -18,11 +18,11 @@ use crate::frame::blockers::{blocked_by, blockers_query, kill};
 use crate::frame::process::Process;
 use crate::frame::{session::Session, state::state_schema};
 
-/// How many sessions close schemas in parallel. Closing each schema waits for its own commit.
+/// How many sessions make schemas read-only in parallel. Each schema's statement waits for its own commit.
 const SESSIONS_MAX: usize = 8;
-/// The time for routers to start holding statements. They get their order at about the same time.
+/// How long the routers get to start holding back statements before a switch. They are told at about the same time.
 const HOLD_TIME: Duration = Duration::from_millis(10);
-/// How long open transactions get to finish: normally, and if the switch is allowed to kill them.
+/// How long open transactions get to finish before traffic is switched. A switch that may kill them waits less.
 const DRAIN_TIME: Duration = Duration::from_millis(600);
 const DRAIN_TIME_FORCED: Duration = Duration::from_millis(200);
 const DRAIN_POLL: Duration = Duration::from_millis(3);

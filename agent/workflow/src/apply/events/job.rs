@@ -1,4 +1,4 @@
-//! An order for a move, in the form that its steps use, and what they ask of its kind.
+//! The coordinator's order for a move, converted for the move's steps, and the trait for each kind of move.
 
 use vt_proto::{
     gtid::GtidSet,
@@ -13,12 +13,12 @@ use crate::frame::process::{Process, workflow_of};
 use crate::frame::session::Session;
 use crate::plan::table::list;
 
-/// What differs between the kinds of workflows that copy to another replica set. `source` is a session at the giver.
+/// The steps that differ between moving shards and moving tables. `source` is a session on the source primary.
 pub trait MoveKind {
-    /// For the renames of a switch. Streams follow shards, but must end where a keyspace loses or gains tables.
+    /// The comment on a switch's renames. Binary log streams continue if shards move, but must end if tables move.
     const SWITCH_MARK: Mark;
 
-    /// Adds what this side finds before the move begins. `present` are the server's schemas.
+    /// Adds this server's findings to `checked` before the move begins. `present` lists the server's schemas.
     async fn check(
         &self,
         session: &mut Session,
@@ -27,7 +27,7 @@ pub trait MoveKind {
         checked: &mut Checked,
     ) -> Result<()>;
 
-    /// Leaves the taker's schema without the moving tables, also after a copy that was interrupted.
+    /// Removes the moving tables from the destination's schema, including any that an interrupted copy left.
     async fn make_room(
         &self,
         own: &mut Session,
@@ -36,16 +36,16 @@ pub trait MoveKind {
         schema: &str,
     ) -> Result<()>;
 
-    /// For each schema, the taker's tables that have other names, except during a switch.
+    /// For each schema, the destination's tables that are kept under hidden names until traffic is switched.
     async fn parked_tables(&self, source: &mut Session, job: &Job) -> Result<Vec<Vec<String>>>;
 
-    /// Closes or opens the giver's copy.
+    /// Blocks or allows applications' writes to the moving data on the source primary.
     async fn set_closed(&self, sessions: &mut [Session], job: &Job, is_closed: bool) -> Result<()>;
 
-    /// Whether the giver has closed its copy.
+    /// Whether the source primary has blocked applications' writes to the moving data.
     async fn is_closed(&self, source: &mut Session, job: &Job) -> Result<bool>;
 
-    /// Drops what the taker has of the moving tables in this schema.
+    /// Drops the destination's copy of the moving tables in this schema.
     async fn drop_copy(&self, session: &mut Session, job: &Job, schema: &str) -> Result<()>;
 }
 
@@ -100,8 +100,8 @@ impl Job {
             .collect()
     }
 
-    /// Whether the taker's tables must be parked (renamed), because something could write to them: a router that missed
-    /// a switch, or a stored program in the keyspace to which tables move.
+    /// Whether the destination's tables must be renamed to hidden names, because something could write to them: a
+    /// router that missed a switch of traffic, or a stored program in the keyspace to which tables move.
     pub fn parks(&self) -> bool {
         self.round() > 0 || self.tables().is_some()
     }
@@ -119,7 +119,7 @@ impl Job {
         }
     }
 
-    /// The number of switches so far. Each begins a new round, which copies in the other direction.
+    /// How often the move has switched traffic so far. Each switch reverses the direction of copying.
     pub fn round(&self) -> usize {
         self.workflow.switches.len()
     }
@@ -132,12 +132,12 @@ impl Job {
         self.workflow.phase == Phase::Cleaning
     }
 
-    /// Whether the taker is a clone that has never served, so that all its data came from the giver.
+    /// Whether the destination was made by CLONE and has never served traffic, so all its data came from the source.
     pub fn is_fresh_clone(&self) -> bool {
         self.moved.method == Method::Clone && self.round() == 0
     }
 
-    /// The giver's transactions that the taker already has, from a clone or an earlier switch, without copying rows.
+    /// The source's GTIDs that the destination already has from a clone or an earlier switch, so no rows need copying.
     pub fn inherited(&self) -> Option<GtidSet> {
         match self.workflow.switches.last() {
             Some(switch) => switch.opened_at.parse().ok(),
@@ -147,7 +147,7 @@ impl Job {
         }
     }
 
-    /// Takes the newest order, and clears the parts of the report that belonged to an earlier one.
+    /// Takes the coordinator's newest order, and clears the parts of the report that belonged to an earlier one.
     pub fn take(process: &mut Process, case: NameCase) -> Result<Self> {
         let (order, is_new) = process.take_order();
         if is_new {
@@ -165,7 +165,7 @@ impl Job {
         Self::of(&order, case)
     }
 
-    /// Switches `job` to a newer order, if there is one. Returns false if the current work must stop.
+    /// Updates this job from the coordinator's newer order, if any. Returns false if the current work must stop.
     pub fn renew(&mut self, process: &mut Process) -> Result<bool> {
         if !process.has_new_order() {
             return Ok(true);

@@ -18,7 +18,7 @@ use crate::plan::table::list;
 pub const RENAME_MS: u64 = 7;
 const NAME_LENGTH_MAX: usize = 64;
 
-/// Lists the names that would prevent parking the tables. MySQL also renames constraints with generated-looking names.
+/// Lists the names that prevent renaming the tables to hidden names. MySQL also renames auto-named constraints.
 pub async fn name_problems(session: &mut Session, job: &Job) -> Result<Vec<String>> {
     let moves = format!(
         "table_schema IN ({}) AND {}",
@@ -51,7 +51,7 @@ pub async fn name_problems(session: &mut Session, job: &Job) -> Result<Vec<Strin
     Ok(problems)
 }
 
-/// An estimate of the time that a switch needs for renaming tables.
+/// Estimates how long renaming the tables will take when the move switches traffic.
 pub async fn rename_ms(session: &mut Session, job: &Job) -> Result<u64> {
     let mut count = 0;
     for schema in job.schemas.iter().filter(|_| job.parks()) {
@@ -60,9 +60,9 @@ pub async fn rename_ms(session: &mut Session, job: &Job) -> Result<u64> {
     Ok(count * RENAME_MS)
 }
 
-/// Waits for the next order, and meanwhile parks the old shards that a switch has left behind.
+/// Waits for the coordinator's next order, and meanwhile hides (renames) the old tables that a switch has left.
 ///
-/// Parking makes them briefly writable, so it first waits to see whether any router has missed the switch.
+/// Renaming makes them briefly writable, so it first waits to see whether any router has missed the switch.
 pub async fn rest(process: &mut Process, job: &Job, session: &mut Session) -> Result<()> {
     let mut is_parked = job.round() == 0 || job.tables().is_some() || job.workflow.error.is_some();
     while timeout(
@@ -72,7 +72,7 @@ pub async fn rest(process: &mut Process, job: &Job, session: &mut Session) -> Re
     .await
     .is_err()
     {
-        // Do not park during verification, which reads and reports the tables by their current names.
+        // Do not rename the old tables during verification, which reads and reports them by their current names.
         if !is_parked && status_at_giver(process, job).await? < SwitchVerification::Running {
             is_parked = park_old_copy(session, job).await?;
         }
@@ -80,7 +80,7 @@ pub async fn rest(process: &mut Process, job: &Job, session: &mut Session) -> Re
     Ok(())
 }
 
-/// Parks the old copy. Returns false if a session is still reading it.
+/// Renames the tables of the move's old copy to hidden names. Returns false if a session is still reading them.
 async fn park_old_copy(session: &mut Session, job: &Job) -> Result<bool> {
     let (id, schemas) = (job.workflow.id, list(&job.schemas));
     let readers = format!(
@@ -92,7 +92,7 @@ async fn park_old_copy(session: &mut Session, job: &Job) -> Result<bool> {
             .await?
             .into_iter()
             .map(|it| it.name);
-        // The counter table is not parked, because a router that could not find it would create new counters.
+        // The sequence counter table keeps its name, because a router that could not find it would create new counters.
         let open = Vec::from_iter(
             names.filter(|it| !it.starts_with(PARKED_PREFIX) && it != COUNTER_TABLE),
         );

@@ -1,4 +1,4 @@
-//! Finds the stored programs that name a schema from which a move separates them. MySQL tracks that only for views.
+//! Finds stored programs that refer to a schema that a move will put on another server. MySQL tracks only views' uses.
 
 use vt_proto::wire::WorkflowCheckResult as Checked;
 use vt_sql::{LexOptions, TokenKind, cursor::Cursor, ddl::Words, string_value};
@@ -21,7 +21,7 @@ fn named_in(sql: &[u8], options: &LexOptions, schema: &str, is_string: bool) -> 
     let (qualifiers, others): (Vec<_>, Vec<_>) = (0..items.len())
         .filter(is_schema)
         .partition(|at| words.symbol(at + 1) == b'.');
-    // Without such evidence, the word may be a table or alias that qualifies a column, or the end of a sentence.
+    // Require a sign that the word is a schema. It could also be a table or alias before a column, or end a sentence.
     let is_sure = |at: &usize| {
         others.is_empty() && !is_string
             || words.is_any(at.saturating_sub(1), "FROM JOIN INTO UPDATE TABLE CALL")
@@ -47,7 +47,7 @@ fn named_in(sql: &[u8], options: &LexOptions, schema: &str, is_string: bool) -> 
     names
 }
 
-/// Reports such stored programs: on the giver they would fail after the switch, on the taker use the copy before it.
+/// Reports stored programs that refer across the move: they would fail after the switch, or use the copy before it.
 pub async fn check_programs(session: &mut Session, job: &Job, checked: &mut Checked) -> Result<()> {
     let mut staying = session.user_schemas().await?;
     staying.retain(|it| !job.schemas.contains(it));

@@ -14,7 +14,7 @@ use crate::plan::{
 
 /// MySQL's ER_SCHEMA_READ_ONLY.
 const SCHEMA_READ_ONLY: u16 = 3989;
-/// A router that has missed the switch causes failed writes within this time, if its applications write.
+/// How long to watch for failed writes to a move's old copy, which reveal a router that has missed the switch.
 pub const QUIET_SECONDS: u32 = 3;
 
 impl Session {
@@ -37,7 +37,7 @@ impl Session {
         Ok(tables)
     }
 
-    /// Like `moving_tables`, but on the giver. Fails if it has not reopened the tables after a failed switch.
+    /// Lists the moving tables on the source primary. Fails if they are still hidden after a failed switch of traffic.
     pub async fn served_tables(&mut self, job: &Job, schema: &str) -> Result<Vec<Table>> {
         let tables = self.moving_tables(job, schema).await?;
         let is_closed = tables.iter().any(|it| it.name.starts_with(PARKED_PREFIX))
@@ -51,7 +51,7 @@ impl Session {
         }
     }
 
-    /// Renames tables to their parked names, which no router knows, or back, in one statement.
+    /// Renames tables to hidden names that no router knows (`are_parked`), or back, in one statement.
     pub async fn name_tables(
         &mut self,
         id: u64,
@@ -105,7 +105,7 @@ impl Session {
         )))
     }
 
-    /// Like `name_tables`, for a writable schema. `mark` is the SQL comment for readers of the binary log.
+    /// Renames a writable schema's tables to hidden names, or back. `mark` is an SQL comment for binary log readers.
     pub async fn rename_tables(
         &mut self,
         mark: &str,
@@ -135,7 +135,7 @@ impl Session {
         }
     }
 
-    /// Parks a copy that is writable under its real names, as after a switch that has failed.
+    /// Renames the copy's tables to hidden names if they are writable under their real ones, as after a failed switch.
     pub async fn park_open_tables(&mut self, job: &Job) -> Result<()> {
         let closed = self.read_only_among(&job.schemas).await?;
         for schema in job.schemas.iter().filter(|it| !closed.contains(it)) {
@@ -151,8 +151,8 @@ impl Session {
         Ok(())
     }
 
-    /// Routers create their table of counters in the last shard when they first need it. That DDL is not replayed, so both
-    /// sides get the table before the first switch.
+    /// Creates the sequence counter table. Routers would create it in the last shard on first use, but a move does not
+    /// replay DDL, so both replica sets get it before traffic is first switched.
     pub async fn create_counters(&mut self, job: &Job) -> Result<()> {
         let is_last = job
             .moved
@@ -230,7 +230,7 @@ impl Session {
         }
     }
 
-    /// Counts the statements that have just failed on tables that only READ ONLY protects.
+    /// Counts recently failed statements on a read-only schema's tables that still have their real names.
     async fn recent_refusals(&mut self, schema: &str) -> Result<u64> {
         let tables = self.all_tables(schema).await?;
         let mut open = tables
@@ -254,7 +254,7 @@ impl Session {
                 literal(&quoted(name))
             )
         };
-        // Check both: the history omits closed connections, and the digest table has limited room.
+        // Check the statement history and the digests: one omits closed connections, the other has limited room.
         let sql = format!(
             "SELECT (SELECT COUNT(*) FROM performance_schema.events_statements_history WHERE mysql_errno = {SCHEMA_READ_ONLY} \
              AND timer_end + {QUIET_SECONDS}e12 > (SELECT MAX(timer_start) FROM performance_schema.events_statements_current)) \

@@ -1,4 +1,4 @@
-//! The primary that does not serve the shards: it gets a copy of them, keeps it current, and in the end drops it.
+//! A move's destination primary (the taker): it copies the shards, keeps the copy current, and finally drops it.
 
 use std::time::{Duration, Instant};
 
@@ -38,9 +38,9 @@ struct Taker<'a, K> {
     job: Job,
     control: Control,
     follower: Follower,
-    /// The tables of each schema that are parked (renamed), except during a switch.
+    /// For each schema, the tables that are kept under hidden names until traffic is switched.
     tables: Vec<Vec<String>>,
-    /// The version of `control` at the last snapshot.
+    /// The control table's version when the verification snapshot was last opened.
     snapshot_at: [u64; 2],
 }
 
@@ -189,9 +189,9 @@ impl<K: MoveKind> Taker<'_, K> {
         }
     }
 
-    /// Opens the verification snapshot. Any report may trigger the switch, and applications can then write here before
-    /// this process knows. So it is reopened only if no earlier report can have done that: at the start of an attempt,
-    /// and after more rows were applied.
+    /// Opens the snapshot in which the copy is verified. It must not contain applications' writes, which may begin
+    /// unnoticed after any report that lets traffic switch. So it is reopened only when no earlier report can have
+    /// caused a switch: at the start of an attempt, and after more rows were applied.
     async fn renew_snapshot(&mut self) -> Result<()> {
         let version = self.control.version();
         if std::mem::replace(&mut self.snapshot_at, version) == version {
@@ -241,7 +241,7 @@ impl<K: MoveKind> Taker<'_, K> {
         Ok(())
     }
 
-    /// Applies changes until the giver has closed its copy or the switch attempt ends. Both must never be open at once.
+    /// Applies changes until the source blocks writes or the switch is given up. Only one side may ever be writable.
     async fn await_last_change(&mut self) -> Result<bool> {
         while self.job.is_switching() {
             let is_closed = self
@@ -260,7 +260,7 @@ impl<K: MoveKind> Taker<'_, K> {
         Ok(true)
     }
 
-    /// Parks or unparks the tables. They are writable, so a router that missed the last switch could write to them.
+    /// Hides the copy's tables by renaming, or restores their names. An outdated router could write to unhidden ones.
     async fn name_tables(&mut self, are_parked: bool) -> Result<()> {
         let (id, session) = (self.job.workflow.id, &mut self.control.session);
         for (schema, tables) in self.job.schemas.iter().zip(&self.tables) {
@@ -277,7 +277,7 @@ impl<K: MoveKind> Taker<'_, K> {
         Ok(())
     }
 
-    /// Trims a clone, or returns false while XA transactions cloned with it, which may lock any schema, are prepared.
+    /// Drops a clone's schemas that do not move. Returns false while cloned XA transactions may still lock them.
     async fn end_inheritance(&mut self) -> Result<bool> {
         let Some(session) = &mut self.follower.inheritance else {
             return Ok(true);
@@ -294,7 +294,7 @@ impl<K: MoveKind> Taker<'_, K> {
         Ok(true)
     }
 
-    /// Compares each shard at one position of the giver, pausing the copy. Returns false if a new order stopped it.
+    /// Compares each shard with a snapshot of the source, pausing the copy. Returns false if a new order stopped it.
     async fn compare(&mut self) -> Result<bool> {
         let (request, mut reader) = (
             self.job.workflow.diff,

@@ -43,7 +43,7 @@ impl Control {
     }
 }
 
-/// Runs the giver's part of verification. Returns true if it may continue with its order, false if there is a new one.
+/// Verifies a move on the primary that gave up the shards. Returns true to continue, false if a new order arrived.
 pub async fn verify(process: &mut Process, job: &Job, control: &mut Control) -> Result<bool> {
     while !process.has_new_order() {
         let stored = control.verdict();
@@ -60,7 +60,7 @@ pub async fn verify(process: &mut Process, job: &Job, control: &mut Control) -> 
             }
             Duty::CompareAgain => {
                 control.set_verdict(job, Verification::Interrupted).await?;
-                // The taker compares before it cleans up, and needs this verdict until then.
+                // The primary that took the shards compares before it cleans up, and needs the verdict until then.
                 if !job.is_cleaning()
                     || read_values(&mut open_source(process, job).await?, job)
                         .await?
@@ -82,7 +82,7 @@ pub async fn status_at_giver(process: &Process, job: &Job) -> Result<Verificatio
     Ok(status(stored.as_ref(), &job.round(), true))
 }
 
-/// For the taker, before it drops the old copy: whether it must bring that copy up to date and compare it first.
+/// Whether the primary that took the shards must update the old copy and compare it again before it is dropped.
 pub async fn must_compare_again(
     process: &mut Process,
     job: &Job,
@@ -171,7 +171,7 @@ async fn read_ranges(
     Ok(true)
 }
 
-/// Builds the flows from each table of the old copy to the table in use.
+/// Builds the copy plans (flows) from each table of the old copy to the table that is in use.
 async fn flows(job: &Job, own: &mut Session, remote: &mut Session) -> Result<Vec<Flow>> {
     let mut flows = Vec::new();
     for (schema, old_schema) in job.pairs() {

@@ -36,7 +36,7 @@ impl ChangedKeys {
         }
     }
 
-    /// Whether there are enough keys for one transaction.
+    /// Whether enough keys of changed rows have been collected to copy the rows in one transaction.
     pub fn is_full(&self) -> bool {
         self.file.is_some() || self.memory.len() >= BATCH_KEYS_MAX
     }
@@ -57,7 +57,7 @@ impl ChangedKeys {
         !self.is_full() && self.bytes < BATCH_BYTES_MAX
     }
 
-    /// All keys, in batches of one flow each.
+    /// Iterates over all changed keys in batches. Each batch belongs to one copied table (flow).
     pub fn batches(
         &self,
     ) -> Result<impl Iterator<Item = Result<(usize, Vec<RowKey>)>> + Send + '_> {

@@ -1,11 +1,11 @@
-//! Removes everything of a workflow except the tables that are in use.
+//! Cleans up after a workflow: drops its state and copies, and keeps only the tables that are in use.
 
 use super::state::State;
 use crate::error::Result;
 use crate::frame::session::Session;
 use crate::plan::places::Places;
 
-/// Can be interrupted at any point and run again. The caller must have checked that `switched` is the side in use.
+/// Safe to interrupt and repeat. The caller must have checked that `switched` tells which tables are in use.
 pub async fn clean(
     session: &mut Session,
     places: &Places,

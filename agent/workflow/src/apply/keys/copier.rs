@@ -43,7 +43,7 @@ pub struct Copier {
     pub complete_since: Option<Instant>,
     /// Since when the copies have had all rows.
     pub filled_since: Option<Instant>,
-    /// For each flow, the minimum number of rows in a chunk.
+    /// For each table being copied, the minimum number of rows in a chunk.
     pub rows_min: Vec<u64>,
     pub chunk_rows: u64,
     log: BinlogStream,
@@ -143,7 +143,7 @@ impl Copier {
             .take(&event.ok_or_else(ended)?, &self.plan.flows)
     }
 
-    /// Records a completed switch with its GTID. In the log it follows the saved position, with no row change between.
+    /// Saves a completed switch and its GTID, which follows the saved binlog position with no row change between.
     pub async fn record_switch(&mut self, switched: bool) -> Result<()> {
         let executed = self.session.executed().await?;
         let gtid = loop {

@@ -1,4 +1,4 @@
-//! One session of a workflow that copies within one server: finds out how far the server is, and does what comes next.
+//! One session of a workflow that copies within one server: reads the stored progress and runs the next step.
 
 mod verification;
 
@@ -51,7 +51,7 @@ pub async fn work(process: &mut Process, kind: &impl CopyKind) -> Result<()> {
 }
 
 impl<K: CopyKind> Engine<'_, K> {
-    /// Reads the newest order as a job. From now on the report refers to that order.
+    /// Converts the coordinator's newest order to a `Job`. Later status reports refer to that order.
     fn job(&mut self) -> Result<Job> {
         Job::of(&self.process.take_order().0)
     }
@@ -107,7 +107,7 @@ impl<K: CopyKind> Engine<'_, K> {
         Ok(())
     }
 
-    /// Fails if the state is missing after a switch. Otherwise the workflow has not begun, or a restore has undone it.
+    /// Called if the workflow's state is missing: fails after a switch. Else the workflow is new or a restore undid it.
     async fn check_unswitched(&self, session: &mut Session, job: &Job, side: Side) -> Result<()> {
         let is_empty = session.tables(&job.places.old_homes[0]).await?.is_empty();
         if side == Side::New || job.workflow.switched && is_empty {
@@ -161,7 +161,7 @@ impl<K: CopyKind> Engine<'_, K> {
         }
     }
 
-    /// Attempts the switch, once for each order. Returns whether the tables were switched.
+    /// Attempts the workflow's switch, once per order from the coordinator. Returns whether the tables were switched.
     async fn switch(&mut self, work: &mut Work, job: &Job) -> Result<bool> {
         let (copier, process) = (&mut work.copier, &mut *self.process);
         let report = &mut process.report;
@@ -211,7 +211,7 @@ impl<K: CopyKind> Engine<'_, K> {
         }
         let (began, replica_lag_ms) = (Instant::now(), self.process.inputs.borrow().replica_lag_ms);
         let (may_work, slowed_by) = work.pacer.permit(pace, replica_lag_ms);
-        // Changed rows have priority: the further they fall behind, the more of the binary log is read for nothing.
+        // Changed rows go before new chunks: the further they lag, the more of the binary log is read needlessly.
         let may_work = may_work && work.copier.is_current;
         let is_current = work.copier.step(may_work && step == Step::Copying).await?;
         if may_work && step == Step::Comparing && work.compare(job.workflow.diff).await? && verifies

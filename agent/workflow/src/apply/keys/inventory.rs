@@ -14,7 +14,7 @@ use crate::plan::{
 
 pub struct Inventory {
     pub layouts: Layouts,
-    /// The tables of each old shard. A router creates a lookup table only where it has rows.
+    /// The table names in each old shard. Routers create a lookup table only in the shards where it has rows.
     pub tables: Vec<Vec<String>>,
     /// Each table in the first old shard that has it, in the same order on every server. Lookup tables are left out,
     /// because they are filled anew.
@@ -69,7 +69,7 @@ impl Inventory {
         })
     }
 
-    /// The table in each old shard that has it.
+    /// The qualified name of `table` in each old shard that has it.
     pub fn instances(&self, table: &str) -> Vec<Name> {
         let shards = self.layouts.old.schemas.iter().zip(&self.tables);
         let having = shards.filter(|(_, tables)| tables.iter().any(|it| it == table));

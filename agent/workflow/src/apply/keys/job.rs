@@ -1,4 +1,4 @@
-//! An order in the form that the steps use, and what they ask of its kind.
+//! `Job`, a coordinator's order parsed for the copy engine, and `CopyKind`, which each kind of workflow implements.
 
 use vt_proto::{
     wire::{WorkflowCheckResult as Checked, WorkflowOrder},
@@ -16,10 +16,10 @@ use crate::plan::{
 
 /// What differs between the kinds of workflows that copy within one server.
 pub trait CopyKind {
-    /// What prevents the copy. It is asked before the start, and again before anything is created.
+    /// Lists the problems that prevent the copy. Called before the start, and again before anything is created.
     async fn problems(&self, session: &mut Session, job: &Job) -> Result<Checked>;
 
-    /// Creates the new tables, empty. The schemas for parked tables exist.
+    /// Creates the new tables, empty. The schemas that hold tables while they are not in use already exist.
     async fn create_copies(&self, session: &mut Session, job: &Job) -> Result<()>;
 
     /// Plans the flows from the old tables to the new ones.
@@ -40,7 +40,7 @@ pub trait CopyKind {
         Ok(Mark::Switch)
     }
 
-    /// What a switch from this side does with the routers' counters for AUTO_INCREMENT.
+    /// How a switch away from the given side must update the routers' AUTO_INCREMENT counter tables.
     async fn counters(&self, _: &mut Session, _: &Places, _: Side) -> Result<Counters> {
         Ok(Counters::default())
     }
@@ -48,9 +48,9 @@ pub trait CopyKind {
 
 #[derive(Default)]
 pub struct Counters {
-    /// Its values are raised to those of the tables in use.
+    /// A counter table whose values the switch raises to the AUTO_INCREMENT values of the tables in use.
     pub raised: Option<Name>,
-    /// They exchange their places.
+    /// Two AUTO_INCREMENT counter tables that the workflow's switch swaps.
     pub swapped: Option<[Name; 2]>,
 }
 
@@ -61,11 +61,11 @@ pub struct Job {
     pub vschemas: [String; 2],
 }
 
-/// Everything that is copied in the present direction.
+/// The tables to copy in the current direction: old to new before a workflow's switch, new to old after it.
 #[derive(Default)]
 pub struct Plan {
     pub flows: Vec<Flow>,
-    /// For each flow, the one in the other direction.
+    /// For each entry of `flows`, the copy of the same table in the reverse direction.
     pub opposite: Vec<Flow>,
     /// For each schema, the tables that a switch moves. They include the lookup tables.
     pub old_tables: Vec<Vec<String>>,
@@ -87,7 +87,7 @@ impl Job {
         })
     }
 
-    /// Finds out which tables are in use from where they are. That is reliable because one atomic statement moves them.
+    /// Whether the old or new tables are in use, judged by the schemas they are in. One atomic RENAME moves them.
     pub async fn side(&self, session: &mut Session) -> Result<Side> {
         let (old, new) = (self.places.parked_old(), self.places.parked_new());
         Ok(if !session.tables(&old[0]).await?.is_empty() {

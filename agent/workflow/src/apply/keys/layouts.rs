@@ -1,4 +1,4 @@
-//! What the kinds that give a keyspace new shards share: what prevents that, the new shards, and the flows to them.
+//! Code shared by the sharding and shard-splitting workflows: checks, creating the new shards, planning the copy.
 
 use std::collections::BTreeSet;
 
@@ -116,7 +116,7 @@ async fn schemas(session: &mut Session, job: &Job, inventory: &Inventory) -> Res
     Ok(problems)
 }
 
-/// Reports where the old shards differ from their vschema, so that a table is missing or data would not be copied.
+/// Reports a mismatch between the old shards and their vschema: a missing table, or data that would not be copied.
 async fn old_tables(
     session: &mut Session,
     inventory: &Inventory,

@@ -12,7 +12,7 @@ use crate::plan::{
     table::{joined, quoted},
 };
 
-/// For each lookup of a flow, a set of values of its indexed columns.
+/// For each lookup vindex of a copied table, a set of values of the columns that it indexes.
 pub type Values = Vec<BTreeSet<RowKey>>;
 
 fn in_all_targets(flow: &Flow, items: &str, rest: &str) -> String {

@@ -27,7 +27,7 @@ impl Copier {
             .await
     }
 
-    /// The open transactions of at least this age that may have a snapshot, and may use it for the table.
+    /// Lists the open transactions, at least `age` old, that may read the altered table from an old snapshot.
     pub async fn snapshots(&self, helper: &mut Session, age: Duration) -> Result<Vec<[String; 3]>> {
         self.transactions(helper, age, age).await
     }

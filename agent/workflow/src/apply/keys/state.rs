@@ -23,7 +23,7 @@ pub struct State {
     pub switched: bool,
     pub switch_gtid: String,
     pub diff: u32,
-    /// Tables are being dropped, so only `switched` tells which ones are in use.
+    /// Cleanup is dropping tables, so only `switched` still tells whether the old or the new ones are in use.
     pub is_cleaning: bool,
 }
 

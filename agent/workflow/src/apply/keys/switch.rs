@@ -27,7 +27,7 @@ use crate::plan::{
     table::{Name, joined, list},
 };
 
-/// The timeout for LOCK TABLES. Statements queue behind it, so it is shorter than `lock_wait_timeout` can be set.
+/// The timeout for LOCK TABLES. Other statements queue behind it, so it is below `lock_wait_timeout`'s 1 s minimum.
 const LOCK_TIME_MAX: Duration = Duration::from_millis(400);
 /// The time limit for copying the last changes, before the lock and again under it.
 const CATCH_UP_TIME_MAX: Duration = Duration::from_millis(400);
@@ -140,7 +140,7 @@ impl Copier {
         }
     }
 
-    /// Describes the transactions whose snapshots lack changes in the copy, or kills them. Final only under the lock.
+    /// Describes transactions whose snapshots miss changes in the copy; `force` kills them. Exact only under the lock.
     async fn end_old_snapshots(&self, helper: &mut Session, force: bool) -> Result<Option<String>> {
         let open = self.old_snapshots(helper).await?;
         if force {

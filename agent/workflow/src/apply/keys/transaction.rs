@@ -24,7 +24,7 @@ pub struct Transaction<'a> {
     copier: &'a mut Copier,
     /// The rows that were deleted from the targets, and have to be inserted before the commit.
     missing: ChangedKeys,
-    /// The flows whose table for extra columns has to be emptied.
+    /// The flows whose temporary table, which saves the values of target-only columns, has to be emptied.
     saving: BTreeSet<usize>,
     duplicates: Duplicates,
 }

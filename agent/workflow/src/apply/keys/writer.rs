@@ -23,7 +23,7 @@ pub struct Writer<'a> {
     pub is_last_try: bool,
 }
 
-/// The temporary table for the extra columns of a flow.
+/// The name of the temporary table that saves the values of columns that only a flow's target table has.
 pub fn saved_table(places: &Places, flow: usize) -> Name {
     places.own_table(&format!("saved{flow}"))
 }
@@ -252,7 +252,7 @@ impl Writer<'_> {
         !error.is_temporary() && (self.is_last_try || error.code() != Some(DUPLICATE_ENTRY))
     }
 
-    /// Finds the row that fails a statement, by halving its keys. The caller rolls back what this inserts.
+    /// Finds the row that makes a statement fail, by bisecting `keys`. The caller rolls back what this inserts.
     async fn blame(
         &mut self,
         flow: &Flow,

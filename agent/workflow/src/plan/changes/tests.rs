@@ -112,7 +112,7 @@ fn only_the_engine_may_write_to_the_copy() {
     let mut log = Log::new();
     log.commit(&[update("vitrail$w7", 1, 1), update("copy", 1, 2)].concat())
         .unwrap();
-    // Under LOCK TABLES, with and without rows of the engine.
+    // LOCK TABLES logs a table map for the copy. That is accepted whether or not the engine wrote rows.
     let locked = || update("copy", 0, 0)[..1].to_vec();
     log.commit(&[locked(), update("vitrail$w7", 1, 1), update("copy", 1, 2)].concat())
         .unwrap();

@@ -1,4 +1,4 @@
-//! Stores the formats that each member supports in its record, so that the group's format rises once all are upgraded.
+//! Records which data format versions each member supports, so that the group's format rises once all are upgraded.
 
 use vt_proto::topology::Coordinator;
 
@@ -26,7 +26,7 @@ impl Member {
         }
     }
 
-    /// A member that is down may come back as an older release, which could not read a newer format.
+    /// Forgets the data formats of members that are down: one may restart as an older release that cannot read them.
     pub(super) fn forget_formats_of_silent_members(&mut self, now: Now) {
         let is_recent = |at: &u64| now.monotonic_ms.saturating_sub(*at) <= SILENCE_MS;
         self.heard_formats

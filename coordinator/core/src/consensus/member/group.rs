@@ -25,7 +25,7 @@ use crate::{
 
 /// Ticks without any message after which a member asks the others whether it was removed: several election timeouts.
 const LONELY_TICKS: u32 = 100;
-/// Like `LONELY_TICKS`, for a member that has left the group and only waits for confirmation.
+/// Ticks after which a member that has left the group asks the others to confirm its removal.
 const LEFT_TICKS: u32 = 5;
 
 /// Whether the command may change the group's members or their addresses.

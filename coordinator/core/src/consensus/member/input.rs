@@ -149,10 +149,10 @@ pub enum WriteError {
     Busy,
     #[error("the write is too large: split it")]
     TooLarge,
-    /// The write was not applied.
+    /// The write was not applied, because its deadline passed before it was proposed.
     #[error("the request timed out before the write began; nothing was changed")]
     Late,
-    /// The write was not applied.
+    /// The write was not applied, because this coordinator's disk is full.
     #[error(
         "the disk of this coordinator is full: free space in its data directory; another member will lead meanwhile"
     )]

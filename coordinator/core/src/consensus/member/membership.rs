@@ -74,7 +74,7 @@ pub(super) fn next(view: &View<'_>) -> MembershipStep {
     if view.records.is_empty() {
         return MembershipStep::Nothing;
     }
-    // An earlier leader began to remove this one, which could not write any more once that change completes.
+    // An earlier leader began to remove this member. It could not write after that change, so it hands over now.
     if !group.voters.contains(&view.me) {
         return MembershipStep::HandOver;
     }
@@ -229,7 +229,7 @@ mod tests {
                 change(&[AddVoter(4), Remove(3)]),
             ),
             ("1 2 3-", "1 2", "", "1 2 3", "1 2", LeaveJoint),
-            // Another leader began to remove this one.
+            // An earlier leader began to remove member 1, which now leads.
             ("1- 2 3", "2 3", "", "1 2 3", "1 2 3", HandOver),
             ("1- 2 3", "2 3", "", "", "1 2 3", HandOver),
             // The leader is removed last.

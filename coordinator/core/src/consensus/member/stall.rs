@@ -49,7 +49,7 @@ impl DiskLatency {
         (self.waits_ticks, self.idle_ticks) = (waits_ticks, idle_ticks);
     }
 
-    /// Notes that the disk has completed a write or a probe, so this member may be elected again.
+    /// Notes that the disk has completed a write or a probe.
     pub(super) fn answered(&mut self) {
         self.waits_ticks = 0;
     }

@@ -41,7 +41,7 @@ struct World {
     refused: Vec<MessageRefused>,
     limits: Limits,
     bytes_sent: usize,
-    /// The members that claim to support only the first format.
+    /// The members that claim to support only the first version of the stored data format.
     old: BTreeSet<u64>,
 }
 
@@ -400,7 +400,7 @@ fn a_stored_state_with_another_cluster_id_than_the_data_directory_is_refused() {
     assert!(matches!(error, Some(MemberError::Halfway { .. })));
 }
 
-/// A member that joined while this one was away may be the leader now.
+/// A member that joined while the receiver was down may now be the leader, so its address must be learned.
 #[test]
 fn a_member_learns_the_address_of_an_unknown_sender_or_of_a_moved_leader() {
     let mut world = World::new(3);

@@ -29,7 +29,7 @@ struct Outgoing {
     checksum: u32,
     sent: u64,
     acknowledged: u64,
-    /// The last chunk has been sent. The byte count cannot show that if the chunk is empty.
+    /// The last chunk has been sent. `sent` alone cannot show this for an empty snapshot.
     complete: bool,
     idle_ticks: u32,
 }
@@ -165,7 +165,7 @@ pub(super) struct Receiver {
 }
 
 impl Receiver {
-    /// Takes a chunk. Returns what to answer and, if it was the last one, the message with the whole snapshot.
+    /// Adds a chunk. Returns the progress reply and, after the last chunk, the message with the whole snapshot.
     pub(super) fn take(&mut self, chunk: SnapshotChunk) -> (SnapshotProgress, Option<RaftMessage>) {
         let message = chunk.snapshot.unwrap_or_default();
         let (index, term) = key_of(&message);

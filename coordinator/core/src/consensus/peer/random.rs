@@ -18,7 +18,7 @@ impl SplitMix {
         mixed ^ (mixed >> 31)
     }
 
-    /// A number below `bound`.
+    /// A random number below `bound`.
     pub(super) fn below(&mut self, bound: u64) -> u64 {
         assert!(bound > 0, "nothing is below 0");
         self.next() % bound

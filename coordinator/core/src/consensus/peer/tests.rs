@@ -1,4 +1,4 @@
-//! Peers in memory: elections, replication, replays of one seed.
+//! Tests of Raft peers in memory: elections, replication, and repeatable runs from one seed.
 
 use std::collections::BTreeSet;
 
@@ -79,7 +79,7 @@ impl World {
         }
     }
 
-    /// Handles everything that is ready once, then delivers what was sent.
+    /// Processes each member's pending Raft work once, then delivers the messages that were sent.
     fn settle(&mut self) {
         for (id, member) in &mut self.members {
             while let Some(mut ready) = member.peer.ready().unwrap() {

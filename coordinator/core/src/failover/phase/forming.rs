@@ -20,12 +20,12 @@ use crate::log::moves::cloning_into;
 
 /// How long to wait for more tablets after the last one registered, while there are fewer than `ENOUGH_TABLETS`.
 pub const SETTLE_MS: u64 = 2_000;
-/// How long to wait for the primary of tablets that already had one, in a set that is missing from a restored topology.
+/// How long to wait for the existing primary to register, if a restored topology lacks its running replica set.
 pub const KNOWN_SETTLE_MS: u64 = 10_000;
 /// With this many running tablets, the first primary is chosen without waiting for more.
 pub const ENOUGH_TABLETS: usize = 3;
 
-/// In `Forming`: establish the first epoch when enough tablets run.
+/// Decides for a replica set that has no primary yet: chooses the first one when enough tablets are running.
 pub fn forming(situation: &Situation<'_>) -> Verdict {
     let record = situation.record();
     let acks = record.durability.acks();
@@ -33,7 +33,7 @@ pub fn forming(situation: &Situation<'_>) -> Verdict {
     if state.follows.contains_key(&record.name) || cloning_into(state, &record.name).is_some() {
         return Verdict::Wait;
     }
-    // A tablet that still replicates from the old server may receive more transactions.
+    // A tablet that still replicates from the external server of a migration may receive more transactions.
     let is_following = |it: &&Tablet| {
         let report = situation.answer(&it.alias);
         report.is_some_and(|report| report.followed.is_some())
@@ -167,7 +167,7 @@ fn choose(
     Verdict::commit(situation, Trigger::TabletsGathered, record, event)
 }
 
-/// Adds what came from an old server to the last epoch's kept GTIDs. Replicas would otherwise treat it as lost writes.
+/// Adds the GTIDs migrated from an external server to the history, or replicas would treat them as lost writes.
 fn kept_up_to(record: &ReplicaSet, start: &GtidSet) -> Vec<FinishedEpoch> {
     let mut history = record.history.clone();
     if let Some(last) = history.last_mut() {

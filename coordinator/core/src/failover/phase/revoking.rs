@@ -56,7 +56,7 @@ pub fn revoking(situation: &Situation<'_>, previous: &TabletAlias, reason: &Reas
         maximum = other;
     }
     let Some(best) = able.first() else {
-        // Tablets that have these GTIDs may also have discarded ones. The former primary may have exactly these.
+        // No tablet can be promoted: those with the needed GTIDs may have discarded ones too. The old primary may fit.
         let mut why_not = format!(
             "no reachable, promotable tablet has exactly the transactions {maximum}: bring back one that has them"
         );
@@ -92,8 +92,8 @@ pub fn revoking(situation: &Situation<'_>, previous: &TabletAlias, reason: &Reas
     establish(situation, previous, reason, &best.alias, maximum)
 }
 
-/// If no candidate has all received GTIDs: the largest set that one has and that includes every acknowledged write. Any
-/// transaction outside it is on too few ackers to have been acknowledged, even if all silent ones have it.
+/// The fallback if no candidate has all received GTIDs: the largest GTID set of a candidate that includes every
+/// acknowledged write. Too few ackers can have any other transaction, even counting the silent ones.
 fn acknowledged_at_most(situation: &Situation<'_>, previous: &TabletAlias) -> Option<GtidSet> {
     let record = situation.record();
     if restored::is_restored(record, previous) {
@@ -110,7 +110,7 @@ fn acknowledged_at_most(situation: &Situation<'_>, previous: &TabletAlias) -> Op
     let (given_up, acks) = (record.given_up as usize, record.durability.acks() as usize);
     let lacks_nothing = |set: &GtidSet| {
         let more = heard.iter().filter(|theirs| !set.contains(theirs)).count();
-        // What those who were given up had alone is given up with them.
+        // Writes that only deleted ackers had are ignored: the operator has accepted their loss.
         more + unheard == 0 || more + unheard + given_up < acks
     };
     let able = |set: &GtidSet| !candidates(situation, previous, set).is_empty();
@@ -121,7 +121,7 @@ fn acknowledged_at_most(situation: &Situation<'_>, previous: &TabletAlias) -> Op
     sets.into_iter().find(enough)
 }
 
-/// The GTIDs of the former primary, if it runs fenced and has `maximum`. They include every write that it acknowledged.
+/// The former primary's GTIDs, if it runs fenced and has all of `maximum`. They include all its acknowledged writes.
 fn own_data(
     situation: &Situation<'_>,
     previous: &TabletAlias,
@@ -143,8 +143,8 @@ pub fn is_found(situation: &Situation<'_>) -> bool {
         && discovered(situation, previous).is_ok()
 }
 
-/// Restarts the former primary to read it, if the ackers' data is not enough. This is done late, because the start
-/// commits its unacknowledged writes. They cannot be cut off then, so it needs a clone if another tablet is promoted.
+/// Restarts the former primary to recover writes that the ackers lack. This is a last resort: the restart commits its
+/// unacknowledged writes, so it then needs a clone if another tablet is promoted.
 fn reveal_previous(situation: &Situation<'_>, previous: &TabletAlias, why_not: String) -> Verdict {
     let record = situation.record();
     let ended = situation.answer(previous).filter(|report| {
@@ -208,7 +208,7 @@ fn needed(record: &ReplicaSet, previous: &TabletAlias) -> usize {
     }
 }
 
-/// Whether the former primary cannot confirm writes: it is fenced, or down with a promise that prevents a restart.
+/// Whether the former primary cannot confirm writes: it is fenced, or down and its agent knows of the new epoch.
 fn is_fenced(situation: &Situation<'_>, previous: &TabletAlias) -> bool {
     let epoch = situation.record().epoch;
     situation.last_report(previous).is_some_and(|report| {
@@ -280,8 +280,8 @@ fn discovered(situation: &Situation<'_>, previous: &TabletAlias) -> Result<GtidS
             ));
         }
     };
-    // If the previous epoch never opened, its ackers may lack its start set, which has all earlier acknowledged writes.
-    // So the result must include that set, and need not be larger if no acker has a write of that epoch.
+    // If the previous primary never became writable, its ackers may lack the GTIDs it began with, which include all
+    // acknowledged writes. The result must contain those, and needs no more unless an acker has a later write.
     let start = &record.start_gtid;
     let wanted = if start.contains(&maximum) {
         start.clone()

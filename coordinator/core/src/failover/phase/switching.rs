@@ -23,8 +23,8 @@ use crate::failover::{
 };
 use crate::health::ANSWER_AGE_MS;
 
-/// If the primary became read-only within this time and the candidate lags no more, its last transactions are applied
-/// while the new epoch begins. Otherwise they are awaited first, because one may be a long schema change.
+/// A switchover does not wait for the candidate to apply its last transactions if the primary became read-only within
+/// this time and the lag is no higher. Otherwise it waits, because one may be a long schema change.
 const BRIEF_MS: u64 = 50;
 
 /// How long writes are slowed while the candidate catches up or prepares. After that they are held in any case.
@@ -93,7 +93,7 @@ pub fn switching(situation: &Situation<'_>, candidate: &TabletAlias, holds: bool
     }
 }
 
-/// Fails over, or rolls the switchover back if a failover is blocked, so that writes are not held indefinitely.
+/// Handles a primary's death in a switchover: fails over or, if that is blocked, rolls back to release held writes.
 fn end(situation: &Situation<'_>, primary: &TabletAlias, death: &Death) -> Verdict {
     match answer_death(situation, primary, death) {
         Verdict::Blocked(why) => take_back(situation, &why),
@@ -198,7 +198,7 @@ fn hand_over(
         start_gtid: end.clone(),
         writer: writer_to_be(situation, candidate),
         restart_after: None,
-        // The locks end: a tablet that still replicates from the old primary cannot acknowledge the new one's writes.
+        // Account lockouts end: a tablet that still replicates from the old primary cannot acknowledge for the new one.
         locked_out: BTreeSet::new(),
         given_up: 0,
         ..old.without_steps()
@@ -231,7 +231,7 @@ fn hand_over(
 fn is_brief(situation: &Situation<'_>, candidate: &TabletAlias) -> bool {
     let report = situation.answer(candidate);
     let replication = report.and_then(|report| report.replication.as_ref());
-    // No lag means that the backlog has only just arrived and is not being applied yet.
+    // A missing lag value means that the backlog has only just arrived and is not being applied yet.
     let lag_ms = replication.and_then(|replication| replication.lag_ms);
     situation.phase_age_ms().max(lag_ms.unwrap_or(0)) <= BRIEF_MS
 }

@@ -1,5 +1,5 @@
-//! The record of a replica set that follows an old server. It blocks the deletion of that set and of the keyspaces that
-//! it fills.
+//! The record of a replica set that replicates from an external server during a migration. It blocks the deletion of
+//! that set and of the keyspaces that it fills.
 
 use vt_proto::{
     convert::{ConvertError, parse},

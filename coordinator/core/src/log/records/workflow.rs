@@ -13,7 +13,7 @@ impl Record for Workflow {
     const FORMAT: u32 = format::WORKFLOWS;
     const WRITTEN_BY: Option<&'static str> = Some("`vtctl workflow`");
 
-    /// A workflow may concern several replica sets. They are notified because each change also writes a shard of each.
+    /// A workflow names no single replica set. Its sets are notified because each update also writes a shard of each.
     fn concerns(&self) -> Concerns<'_> {
         Concerns::NoSet
     }

@@ -1,4 +1,4 @@
-//! Finds the replicas that have not applied the whole copy of a move. They would answer with a part of the rows.
+//! Finds the replicas that have not yet applied all rows that a move copied in. Reads there would miss rows.
 
 use vt_proto::{
     gtid::GtidSet,
@@ -24,7 +24,7 @@ pub fn incomplete<'a>(sources: Sources<'a>, set: &ReplicaSetName) -> Vec<&'a Tab
         Some((alias, copies.subtract(&position.executed)))
     };
     let all = Vec::from_iter(sources.members.of_set(set).filter_map(lacking));
-    // GTIDs that all tablets lack are ignored: they belong to the other replica set, or a restore discarded them.
+    // GTIDs that all tablets lack are ignored: they are from the move's other replica set, or a restore dropped them.
     let behind = all
         .iter()
         .filter(|own| all.iter().any(|other| !other.1.contains(&own.1)));

@@ -9,7 +9,7 @@ fn delete(stage: &mut Stage) -> Result<Revision, String> {
 }
 
 #[test]
-fn a_replica_set_is_deleted_only_without_shards_and_agents() {
+fn a_replica_set_is_deleted_only_when_it_has_no_shards_and_no_running_agents() {
     let (mut stage, shop) = (Stage::stable(1), "shop".parse().unwrap());
     let created = intent::create_keyspace(stage.core.state(), &shop, None, "create", stage.now);
     stage.submit(created.unwrap()).unwrap();

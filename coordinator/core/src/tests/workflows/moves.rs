@@ -79,7 +79,7 @@ fn shards_move_only_when_the_last_write_has_arrived() {
 }
 
 #[test]
-fn an_abandoned_switch_cannot_succeed_later() {
+fn an_abandoned_switch_of_a_move_cannot_succeed_later() {
     let mut stage = Stage::handing_over();
     stage.closes("A:1-10");
     let order = stage.workflow().order;
@@ -115,7 +115,7 @@ fn a_move_ends_only_when_both_replica_sets_have_cleaned_up() {
 }
 
 #[test]
-fn a_switch_gets_more_time_for_many_tables() {
+fn the_switch_of_a_move_gets_a_longer_timeout_when_many_tables_must_be_renamed() {
     let mut stage = Stage::handing_over();
     stage.engine(0, false, |it| it.remaining_ms = Some(1_000));
     for (wait_ms, phase) in [(3_500, Phase::Switching), (8_000, Phase::Running)] {
@@ -126,7 +126,7 @@ fn a_switch_gets_more_time_for_many_tables() {
 }
 
 #[test]
-fn a_replica_answers_no_reads_until_it_has_the_whole_copy() {
+fn a_replica_serves_no_reads_until_it_has_applied_all_moved_rows() {
     let mut stage = Stage::with_shop(2);
     stage.start_workflow(moving("-80", 1)).unwrap();
     stage.act(Action::Switch).unwrap();

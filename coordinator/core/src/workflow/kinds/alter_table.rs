@@ -1,4 +1,4 @@
-//! An online schema change: every primary of the keyspace copies one table. No record but its own changes at the switch.
+//! An online schema change: every primary of the keyspace copies one table. Its switch changes no other record.
 
 use vt_proto::{
     backups::DAY_MS,
@@ -16,7 +16,7 @@ use crate::log::checks::{TEXT_BYTES_MAX, refuse};
 use crate::log::{refusal::Refusal, state::State};
 use crate::workflow::situation::{Decision, Situation};
 
-/// With its statement.
+/// The workflow kind for an online schema change. The field is its ALTER TABLE statement.
 pub struct AlterTable<'a>(pub &'a str);
 
 impl WorkflowKind for AlterTable<'_> {
@@ -46,13 +46,13 @@ impl WorkflowKind for AlterTable<'_> {
 
     fn decide(&self, situation: Situation<'_>) -> Option<Decision> {
         let mut decision = situation.decide_rename(|reports| ends_way_back(situation, reports))?;
-        // Restores do not need the earlier switches.
+        // Only the newest switch of a schema change is kept, because restores do not need the earlier ones.
         let switches = &mut decision.0.switches;
         switches.drain(..switches.len().saturating_sub(1));
         Some(decision)
     }
 
-    /// After the switch DDL is allowed, and completes the workflow.
+    /// Routers refuse DDL on the table until the workflow has switched. Later DDL completes the workflow.
     fn routes(&self, _: &State, workflow: &Workflow) -> Vec<WorkflowRoute> {
         let holds = workflow.phase == Phase::Switching;
         let guards = holds || !workflow.switched && workflow.phase != Phase::Cleaning;

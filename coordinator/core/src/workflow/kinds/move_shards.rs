@@ -25,7 +25,7 @@ use crate::workflow::handover;
 use crate::workflow::layouts::{self, Layout, Switched};
 use crate::workflow::situation::{Decision, LAG_MS_MAX, Situation, changed, lacks_room};
 
-/// Within this time the old primary reports all transactions that the clones have, unless a failover discarded some.
+/// The time for the old primary to report all transactions that its clones have. If not, a failover discarded some.
 const DETACH_MS_MAX: u64 = 5_000;
 
 pub struct MoveShards<'a>(pub &'a Move);
@@ -168,7 +168,7 @@ impl WorkflowKind for MoveShards<'_> {
         Some(self.0.schemas(&workflow.keyspace))
     }
 
-    /// The shards get the replica set that serves them, which inherits the other's backup policy if it has none.
+    /// Assigns the moved shards to the set now serving them. If it has no backup policy, it inherits the other's.
     fn records(&self, state: &State, next: &Workflow) -> Vec<RecordValue> {
         let (home, other) = self.0.sides(next.switched);
         let shards = state.shards_in(&next.keyspace).map(|it| &it.value);
@@ -285,7 +285,7 @@ fn awaited_backup(state: &State, workflow: &Workflow) -> Option<String> {
     })
 }
 
-/// The steps of a clone, which come before those of every move.
+/// The steps of a move by clone, which run before the steps that all moves share.
 impl<'a> Situation<'a> {
     fn in_stage(&self, moved: &Move, clone_stage: CloneStage, gtids: &GtidSet) -> Workflow {
         let mut next = self.workflow.clone();
@@ -297,7 +297,7 @@ impl<'a> Situation<'a> {
         next
     }
 
-    /// The new tablets' reports for their current desired states, or the reason why one is missing.
+    /// The target tablets' reports for their current desired states, or the reason why a report is missing.
     fn clones(&self, moved: &Move) -> Result<Vec<&'a Report>, String> {
         let since = self
             .state

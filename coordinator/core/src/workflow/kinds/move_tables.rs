@@ -1,4 +1,4 @@
-//! Moves tables from one unsharded keyspace to another. Routing rules lead to the copy that is in use.
+//! Moves tables from one unsharded keyspace to another. Routing rules send queries to the keyspace that serves them.
 
 use vt_proto::{
     ids::{KeyspaceName, ReplicaSetName},
@@ -90,7 +90,7 @@ impl WorkflowKind for MoveTables<'_> {
         }));
     }
 
-    /// Only a dry run may name no table.
+    /// Refuses a move that names no table; only a dry run may do that.
     fn begin(&self, situation: Situation<'_>) -> Result<(Workflow, Option<ReplicaSet>), Refusal> {
         if self.0.tables.is_empty() {
             return refuse("name the tables that are to move".to_owned());
@@ -116,13 +116,13 @@ impl WorkflowKind for MoveTables<'_> {
 
     fn records(&self, state: &State, _: &Workflow) -> Vec<RecordValue> {
         let mut written = handover::both_sets(state, self.0);
-        // The routing of the other keyspace changes too.
+        // The target keyspace's shard records are rewritten too, because its routing also changes.
         let others = self.0.to_keyspace.iter().flat_map(|it| state.shards_in(it));
         written.extend(others.map(|it| RecordValue::Shard(it.value.clone())));
         written
     }
 
-    /// The same for both keyspaces.
+    /// One route for each moving table. The source and the target keyspace get the same routes.
     fn routes(&self, _: &State, workflow: &Workflow) -> Vec<WorkflowRoute> {
         let route = |table: &String| WorkflowRoute {
             table: table.clone(),
@@ -132,7 +132,7 @@ impl WorkflowKind for MoveTables<'_> {
         self.0.tables.iter().map(route).collect()
     }
 
-    /// Both names of a moving table mean the copy that is in use.
+    /// Rules that send a moving table's queries, under either keyspace name, to the keyspace that now serves it.
     fn routing_rules(&self, workflow: &Workflow, keyspace: &KeyspaceName) -> Vec<RoutingRule> {
         let target = self.0.to_keyspace.as_ref().filter(|_| workflow.switched);
         let home = target.unwrap_or(&workflow.keyspace);
@@ -141,7 +141,7 @@ impl WorkflowKind for MoveTables<'_> {
                 let (keyspace, table) = (keyspace.map(ToString::to_string), table.clone());
                 TableName { keyspace, table }.to_string()
             };
-            // The keyspace in use carries the rule for sessions without a database.
+            // The serving keyspace gets the rule for the unqualified table name, for sessions without a database.
             RoutingRule {
                 from_table: name(Some(keyspace).filter(|it| *it != home)),
                 to_tables: vec![name(Some(home))],

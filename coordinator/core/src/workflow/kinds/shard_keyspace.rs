@@ -50,8 +50,8 @@ impl WorkflowKind for ShardKeyspace<'_> {
     }
 }
 
-/// The shortest padding that gives the new shards names that the keyspace has never had, or else the least recently
-/// used. A router that has missed a switch must find no tables under the names that it knows.
+/// How many zeros to append to the new shards' bounds: the fewest that give names never used before, or else the least
+/// recently used names. A router with outdated routing must find no tables under the old names.
 fn padding(keyspace: &KeyspaceName, shards: u16, past: &[Vec<KeyRange>]) -> u8 {
     let spellings = (0..BOUNDARY_LENGTH_MAX as u8).map(|padding| {
         let sharding = Sharding {
@@ -128,7 +128,7 @@ fn check(state: &State, keyspace: &KeyspaceName, sharding: &Sharding) -> Result<
     Ok(())
 }
 
-/// Finds another keyspace that reads a lookup table which this one fills, and that table. It would miss new entries.
+/// Finds another keyspace that reads a lookup table of `keyspace`, and that table. The reader would miss new entries.
 fn shared_lookup(all: &Vschema, keyspace: &str) -> Option<(String, String)> {
     let own = all.keyspaces.get(keyspace)?.compile().ok()?;
     let filled = own.tables().flat_map(|(_, table)| table.owned_lookups());

@@ -45,7 +45,7 @@ impl WorkflowKind for SplitShards<'_> {
         }
         after.sort();
         check_ranges(state, keyspace, &before, &after)?;
-        // A router that has missed a switch must find no tables under the names that it knows.
+        // The new shards get unused names: a router with outdated routing must find no tables under the old ones.
         let past = layouts::past_shards(state, keyspace).concat();
         for range in &mut after {
             let mut spellings = (0..BOUNDARY_LENGTH_MAX as u8).map(|it| range.clone().padded(it));

@@ -195,7 +195,7 @@ impl<W: Write> Export<W> {
         }
         let mut programs = Vec::new();
         for (kind, name) in names {
-            // A replica shows every event as disabled.
+            // Events are read from the primary, because a replica shows every event as disabled.
             let detour = keyspace.rsplit_once('@').filter(|_| kind == "EVENT");
             if let Some((name, _)) = detour {
                 self.ask(&format!("USE {}", quoted(&format!("{name}@primary"))))

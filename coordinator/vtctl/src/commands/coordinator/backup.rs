@@ -41,7 +41,7 @@ struct BackupFile {
     file: String,
     cluster_id: String,
     index: u64,
-    /// UTC, RFC 3339.
+    /// When the backup was taken, in UTC as RFC 3339.
     time: String,
     written_by: String,
     bytes: usize,

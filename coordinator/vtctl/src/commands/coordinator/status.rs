@@ -20,7 +20,7 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(3);
 
 pub async fn run(global: &Global) -> anyhow::Result<()> {
     let (given, tls) = global.reach()?;
-    // The topology adds members that were not given. If no member answers, only the given addresses are used.
+    // Members that the topology lists are queried too. If no member answers, only the given addresses are used.
     let limit = global.timeout_or(ANSWER_TIMEOUT);
     let mut client = Client::new(given.clone(), tls.clone(), limit);
     let known = group(&mut client, true).await.unwrap_or_default();

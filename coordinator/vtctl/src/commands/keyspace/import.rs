@@ -145,7 +145,7 @@ pub async fn database(
     };
     let outcome = load(&job, client, global).await?;
     output::note(&outcome.text());
-    // Skipped objects are only reported. Failing for them would leave rows that a second attempt may not replace.
+    // Skipped objects do not fail the command: rows are loaded already, and a retry might not replace them.
     if outcome.imported {
         Ok(())
     } else {
@@ -170,7 +170,7 @@ async fn load(job: &Job, client: &mut Client, global: &Global) -> anyhow::Result
         (Present::default(), None)
     };
     if survey.check_ids(&dump, &present.numbered)? {
-        // The dump must now run in order, which needs more tables to be empty and cannot resume, so check them again.
+        // The dump must now run statement by statement, which needs more tables to be empty: inspect them again.
         present = import::look(&mut link, &survey).await?;
     }
     import::judge(&mut survey, name, vschema.as_ref(), &present);

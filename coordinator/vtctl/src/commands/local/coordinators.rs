@@ -16,7 +16,7 @@ use crate::{
     views::coordinator::Group,
 };
 
-/// Enough time for an election. If none succeeds, the later wait for the whole cluster reports why.
+/// How long to wait for the group to elect a leader. If it does not, the later wait for the cluster reports why.
 const GROUP_TIMEOUT: Duration = Duration::from_secs(10);
 const END_TIMEOUT: Duration = Duration::from_secs(15);
 /// The time for a new member to catch up and replace the old one as a voter.
@@ -116,7 +116,7 @@ mod tests {
     use crate::views::coordinator::Member;
 
     #[test]
-    fn local_coordinators_follow_the_group() {
+    fn the_local_coordinators_to_run_match_the_raft_groups_membership() {
         let local = [1, 2].map(|id| LocalCoordinator { id, port: 10 * id });
         for (others, is_running, expected) in [
             (&[(2, "127.0.0.1:20", "voter")][..], false, &[1, 2][..]),

@@ -205,7 +205,7 @@ async fn back_up(demo: &DemoCluster) -> anyhow::Result<()> {
     if !Path::new(&key).exists() {
         demo.vtctl(&["backup", "key", "new", &key]).await?;
     }
-    // An operator types the key's end to prove that it was saved elsewhere. The demo's key protects nothing.
+    // An operator types a backup key's last characters to prove it was saved. The demo reads them from the file.
     let text = fs::read_to_string(&key).with_context(|| format!("cannot read {key}"))?;
     let text = text.trim_end();
     let end = text.get(text.len().saturating_sub(8)..).unwrap_or_default();

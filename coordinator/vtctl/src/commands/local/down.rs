@@ -1,4 +1,4 @@
-//! `vtctl local down`.
+//! `vtctl local down`: stops the coordinators, agents and mysqlds of a local cluster.
 
 use std::{fs, time::Duration};
 

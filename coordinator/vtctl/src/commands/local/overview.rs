@@ -14,7 +14,7 @@ use crate::{
     views::replica_set::ReplicaSet,
 };
 
-/// The whole cluster at one moment.
+/// The state of a local cluster's processes and replica sets at one moment.
 #[derive(Debug, Serialize)]
 pub struct Overview {
     pub dir: PathBuf,
@@ -24,7 +24,7 @@ pub struct Overview {
     pub replica_set: Option<ReplicaSet>,
     /// All replica sets, if the coordinators answer.
     pub replica_sets: Vec<ReplicaSet>,
-    /// Why there is no replica set, or what one still lacks.
+    /// Why no replica set is listed, or why one of them is not healthy yet.
     pub missing: Option<String>,
 }
 
@@ -69,7 +69,7 @@ impl Overview {
         }
     }
 
-    /// Whether all processes run and the replica sets lack nothing.
+    /// Whether all processes are running and all replica sets are healthy.
     pub fn whole(&self) -> bool {
         let runs = |process: &Process| {
             process.pid.is_some() && (process.mysqld.is_none() || process.mysqld_pid.is_some())

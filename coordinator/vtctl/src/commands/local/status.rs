@@ -1,4 +1,4 @@
-//! `vtctl local status`.
+//! `vtctl local status`: shows the processes and replica sets of a local cluster.
 
 use std::time::Duration;
 

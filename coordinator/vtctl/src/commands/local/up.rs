@@ -1,4 +1,4 @@
-//! `vtctl local up`.
+//! `vtctl local up`: creates a local cluster if needed, starts its daemons, and waits until it serves.
 
 use std::{
     env,
@@ -170,7 +170,7 @@ pub async fn wait(
     }
 }
 
-/// The replica sets of the cluster, and the first thing that one of them lacks.
+/// The replica sets of the cluster, and the first reason why one of them is not healthy yet.
 pub async fn sets(
     cluster: &Cluster,
     client: &mut Client,

@@ -75,7 +75,7 @@ async fn follow(
     client: &mut Client,
     limit: Duration,
 ) -> Result<Vec<TabletCheck>, Failure> {
-    // Every poll repeats the order, for agents that have missed it.
+    // Every poll repeats the request to start the row check, for agents that have missed it.
     let request = CheckReplicasRequest {
         replica_set: arguments.name.clone(),
         order: Some(RowCheckOrder {

@@ -1,4 +1,4 @@
-//! `vtctl replica-set delete`.
+//! `vtctl replica-set delete`: removes a replica set from the topology.
 
 use serde::Serialize;
 use vt_proto::wire::DeleteReplicaSetRequest;

@@ -48,7 +48,7 @@ pub fn unknown_setting(name: &str) -> String {
     )
 }
 
-/// The plan for the tables as they are now, and for the variables that the statements `before` it set.
+/// Plans how `statement` would run on the current tables, with the variables that the statements in `before` set.
 pub async fn plan(
     global: &Global,
     keyspace: &str,

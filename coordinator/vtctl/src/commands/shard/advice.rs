@@ -11,7 +11,7 @@ use crate::views::shard::Shard;
 const WRITE_WEIGHT: u64 = 10;
 /// Below this total load, in rows read per second, the advice balances sizes instead.
 const LOAD_MIN: u64 = 100;
-/// A move must reduce its replica set's load by at least a tenth. Moves within a twentieth of the best count as equal.
+/// A move must lower its replica set's load by a tenth or more. Moves within a twentieth of the best one are tied.
 const GAIN_DIVISOR: u64 = 10;
 const TOLERANCE_DIVISOR: u64 = 20;
 
@@ -22,7 +22,7 @@ pub struct Advice {
     pub from: String,
     pub to: String,
     pub bytes: u64,
-    /// "load", or "size" in an idle cluster.
+    /// What the advice balances: "load", or "size" in an idle cluster.
     pub by: &'static str,
     /// The busier replica set's share of the whole cluster, before and after the move.
     pub percent_before: u64,
@@ -57,7 +57,7 @@ fn size(shard: &Shard) -> u64 {
     shard.bytes.unwrap_or(0)
 }
 
-/// Candidate moves, taking shards with the most weight per byte first. Each adds one shard and lowers the peak.
+/// Candidate moves, each with one more shard than the last and a lower peak load. Most weight per byte goes first.
 fn growing_moves(
     mut shards: Vec<&Shard>,
     weight: fn(&Shard) -> u64,

@@ -145,7 +145,7 @@ impl TableReader {
         };
         self.sample(table, rows).await?;
         if rows > SCANNED_ROWS_MAX {
-            // A sample of the first rows shares one key prefix, so the index statistics are more accurate.
+            // Only a large table's first rows are sampled. They share a key prefix, so index statistics are better.
             for part in parts.iter().filter(|it| it[3] == "1") {
                 if let (Some(spread), Ok(values @ 1.0..)) =
                     (table.spreads.get_mut(&column(part)), part[6].parse::<f64>())

@@ -82,7 +82,7 @@ impl Plan {
             self.transactions
         );
         let mut items = vec![("from", from), ("position", self.gtid.clone())];
-        // The very last and next transactions are mostly the agents' write probes, which tell an operator nothing.
+        // Prefer application writes: the adjacent transactions are mostly agents' write probes, which say nothing.
         let last = self.last_write.as_ref().or(self.last.as_ref());
         let next = self.next_write.as_ref().or(self.next.as_ref());
         items.extend(last.map(|it| ("ends with", it.text())));

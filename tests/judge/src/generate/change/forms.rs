@@ -26,14 +26,14 @@ pub const CHANGES: &[&str] = &[
     "DELETE a FROM {a} LEFT JOIN {b} ON {a.on.b} WHERE {b.key} IS NULL AND {a.few}",
     "DELETE FROM {a} WHERE {a.asks.b} [AND {a.key} = {a.value}|ORDER BY {a.order} LIMIT [1|2]]",
     "DELETE FROM {a} WHERE ({a.primary}) IN (SELECT * FROM (SELECT {a.primary} FROM {a} ORDER BY {a.order} LIMIT [1|2]) x)",
-    // Among rows with the same key, either the order decides which one is kept, or they are identical.
+    // Inserts with duplicate keys are deterministic: ORDER BY decides which row is kept, or the rows are identical.
     "[INSERT IGNORE|INSERT IGNORE|REPLACE] INTO {a.table} SELECT {a.row.b} FROM {b}{b.where} ORDER BY {b.order}[| {limit}]",
     "INSERT IGNORE INTO {a.table} SELECT {a.keyed.b} FROM {b}[{b.where}| JOIN {c} ON {b.on.c}{c.where}| WHERE {b.asks.c}]",
     "customer/account/member customer/account/member: [INSERT IGNORE|REPLACE] INTO {a.table} SELECT {a.keyed.b} FROM {b}{b.where}\
         [ ORDER BY b.id| ORDER BY {b.order} {limit}]",
     "orders/item orders/item/customer: [INSERT IGNORE|REPLACE] INTO {a.table} SELECT {a.row.b} FROM {b} WHERE {b.key} BETWEEN 0 AND 100 \
         AND [{b.filter}|{b.asks.c}] ORDER BY {b.primary}",
-    // These run inside each shard, or in batches. Among rows with the same key, it does not matter which one is kept.
+    // INSERT ... SELECT that runs inside each shard or in batches. Either of two rows with the same key may be kept.
     "INSERT IGNORE INTO {a.table} SELECT [|DISTINCT ]{a.keyed.b} FROM {b}[|{b.where}| {join} {c} ON {b.tie.c}{c.where}| WHERE {b.asks.c}]",
     "customer/orders/item customer/orders/item/account orders/item/country: INSERT IGNORE INTO {a.table} SELECT [|DISTINCT ]{a.keyed.b} \
         FROM {b}[|{b.where}| {onward} {c} ON {b.tie.c}][| ORDER BY {b.any}{direction}]",

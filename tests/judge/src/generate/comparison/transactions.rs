@@ -12,7 +12,7 @@ use crate::report::Report;
 const RANGE: usize = 1_000;
 
 fn statement(dice: &mut Dice, index: usize) -> String {
-    // Use enough numbers to give each of four shards a long list.
+    // Use enough values that each of four shards gets a long IN list.
     let numbers = 0..dice.between(40, 70);
     let list = Vec::from_iter(numbers.clone().map(|it| it.to_string())).join(", ");
     let filter = format!("{} IN ({list})", dice.word(&["id", "phone", "calls"]));
@@ -41,8 +41,8 @@ fn statement(dice: &mut Dice, index: usize) -> String {
 }
 
 impl SeedComparison {
-    /// Runs one generated transaction. On a router it uses a new session, because an old one has already seen the
-    /// hints' variables and handles them differently.
+    /// Runs one generated transaction. With a real router it opens a new session, because the router treats a SET_VAR
+    /// hint differently once the session has used that variable.
     pub async fn transaction(&mut self, dice: &mut Dice, report: &mut Report) -> Result<()> {
         let Side::Router(old) = &self.side else {
             return self.compare_transaction(dice, report).await;
@@ -55,7 +55,7 @@ impl SeedComparison {
         done
     }
 
-    /// Runs a transaction on both sides. They must then have the same rows, and the lookup table an entry for each row.
+    /// Runs a transaction sharded and unsharded. The rows must match, and each must have its lookup table entry.
     async fn compare_transaction(&mut self, dice: &mut Dice, report: &mut Report) -> Result<()> {
         let (begin, end) = *dice.pick(&[
             ("BEGIN", "COMMIT"),

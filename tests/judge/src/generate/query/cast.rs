@@ -1,4 +1,4 @@
-//! The tables chosen for one template, and the placeholders whose SQL depends on their columns.
+//! The tables chosen for one SQL statement template, and the placeholders whose SQL depends on their columns.
 
 use crate::generate::dice::Dice;
 use crate::generate::tables::{Column, Table};
@@ -10,9 +10,9 @@ pub enum Comparing {
     /// Only values of the same type, and exact numbers. Used for writes, where a warning becomes an error that depends
     /// on the server's plan.
     Alike,
-    /// Also strings of different collations, numbers of all types, and dates with datetimes.
+    /// Values of related types: strings of different collations, numbers of all types, and dates with datetimes.
     Related,
-    /// Also strings with numbers, and literals in unusual forms.
+    /// Any comparison, including strings with numbers, and literals in unusual forms.
     Anything,
 }
 
@@ -56,7 +56,7 @@ pub fn cast<'a>(
         let last = roles.last().map(|it| it.table.name);
         let wanted = match (names.next(), last) {
             (Some(named), _) => named,
-            // A rarer table shares its sharding with no other table, so sometimes choose the same table again.
+            // A rarely chosen table is sharded unlike any other, so sometimes pick it again to join it to itself.
             (None, Some(last)) if !FAVOURED.contains(last) && dice.chance(35) => last,
             _ if dice.chance(70) => FAVOURED,
             _ => dice.pick(tables).name,
@@ -207,8 +207,8 @@ impl Role<'_> {
         }
     }
 
-    /// A value for each column, taken from a fitting column of `source` if there is one. Unless `is_whole`, only the
-    /// primary key is taken from there, so it does not matter which of two rows with the same key is inserted.
+    /// An INSERT's value for each column, from a compatible column of `source` if it has one. Unless `is_whole`, only
+    /// the primary key comes from `source`, so it does not matter which of two rows with the same key is inserted.
     fn row(self, source: Role<'_>, is_whole: bool, dice: &mut Dice) -> String {
         let mut values = Vec::new();
         for (place, column) in self.table.columns.iter().enumerate() {
@@ -221,7 +221,7 @@ impl Role<'_> {
             };
             let mut fitting: Vec<&Column> = source.table.columns.iter().filter(fits).collect();
             if place == 0 && dice.chance(70) {
-                // Prefer the source's own key, if its type fits.
+                // Prefer the source table's key column, if its type is compatible.
                 fitting.truncate(1);
             }
             values.push(match one_of(&fitting, dice) {

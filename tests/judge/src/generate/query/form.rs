@@ -91,7 +91,7 @@ impl<'a> Filler<'a> {
                 let second = other.unwrap_or(role).alias;
                 self.fill(&form.replace('@', role.alias).replace('#', second))
             }
-            // Both sides of a comparison are chosen together.
+            // `{a.for.b}` and `{b.for.a}` are the two sides of one comparison, so choose them together.
             (None, Some(other)) if word == "for" => {
                 let (own, theirs) = role.pair(other, self.dice);
                 let reverse = format!("{}.for.{}", other.alias, role.alias);

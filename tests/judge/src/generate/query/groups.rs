@@ -71,11 +71,11 @@ pub const GROUPS: &[&str] = &[
     "SELECT DISTINCT {a.computed} AS g[|, {a.any}] FROM {a}{a.where}",
     "SELECT DISTINCT [{a.any}|{a.computed}] AS g FROM {a}[| JOIN {b} ON {a.tie.b}]{a.where} ORDER BY [g|1]{direction} {limit}",
     "SELECT DISTINCT a.* FROM {a} {onward} {b} ON {a.tie.b}{b.where} ORDER BY {a.order} {limit}",
-    // The shards' counts of distinct sharding keys can be added up, unless something else splits or merges the groups.
+    // COUNT(DISTINCT sharding key), which can be summed over shards unless other clauses split or merge the groups.
     "SELECT {a.group} AS g, COUNT(DISTINCT {a.key}[|, {a.number}]), {a.sum} FROM {a}[| {join} {b} ON {a.tie.b}]{a.where} \
         GROUP BY g[|| WITH ROLLUP]",
     "SELECT [SUM|AVG]({a.number} / [3|7|7e0])[|| * 1000], ROUND(SUM({a.number} / 3), 4) FROM {a}[| JOIN {b} ON {a.tie.b}]{a.where}",
-    // AVG has more digits internally than it displays.
+    // Expressions over AVG, which MySQL computes with more digits than it displays.
     "SELECT [{a.group}|{a.key}] AS g, [|ROUND(AVG({a.number}) * 100, 2), ]AVG({a.number})[| * 1000000| * 0.5 + 1| - COUNT(*)] AS n \
         FROM {a} GROUP BY g[| HAVING [n|AVG({a.number}) * 3] [=|>|<=] [1|4|1.3333|2.6667]]",
     // Groups in derived tables and common table expressions.

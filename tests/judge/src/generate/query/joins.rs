@@ -1,5 +1,5 @@
-//! Templates for joins that run inside each shard, joins whose keys are passed from one table to the next, and joins
-//! that only resemble these.
+//! SQL templates for joins that run inside each shard, joins for which the router sends one table's keys to the next
+//! table's shards, and joins that look like either kind but are not.
 
 pub const JOINS: &[&str] = &[
     // Joins on the sharding keys, or on other columns.
@@ -22,7 +22,7 @@ pub const JOINS: &[&str] = &[
     "person/session/file/device person/session/file/device: SELECT {a.key}, {b.list} FROM {a} {join} {b} ON {a.key} = {b.key}{a.where}",
     "person/session person/session: SELECT {a.key}, {b.key} FROM {a} {join} {b} \
         ON [{a.key} = {b.key} COLLATE utf8mb4_0900_ai_ci|{a.key} COLLATE utf8mb4_general_ci = {b.key}|LOWER({a.key}) = {b.key}]{a.where}",
-    // Joins on equal numbers that are in different shards, and on computed keys.
+    // Joins of tables whose equal keys are in different shards, and joins on computed keys.
     "customer/orders page/place/setting/office.rate: SELECT {a.list}, {b.list} FROM {a} {join} {b} ON {a.key} = {b.key}{a.where}",
     "customer/account orders/item: SELECT {a.key}, {b.primary} FROM {a} {join} {b} \
         ON [a.id % 5 = b.customer_id|a.id = b.customer_id % 5|a.id < b.customer_id|NOT (a.id <> b.customer_id)]{a.where}",
@@ -45,7 +45,7 @@ pub const JOINS: &[&str] = &[
     // Anti-joins: rows without a match in the other table.
     "SELECT {a.list} FROM [{a} LEFT JOIN {b}|{b} RIGHT JOIN {a}] ON {a.on.b} WHERE [{b.key}|{b.key}|{b.any}] IS NULL[| AND {a.filter}]",
     "SELECT {a.list}, {c.any} FROM {a} LEFT JOIN {b} ON {a.match.b} AND {b.filter} {onward} {c} ON {a.on.c} WHERE {b.key} IS NULL",
-    // The join keys of a filtered table are passed on to the other tables.
+    // Joins in which the router reads a filtered table's join keys first, and uses them to query the other tables.
     "SELECT {b.list} FROM {a} {join} {b} ON {a.link.b} WHERE [{a.few}|{a.filter}|{a.filter} AND {a.filter2}|{a.recent}]",
     "SELECT {a.any}, {b.any} FROM {a} {join} {b} ON {a.link.b} WHERE [{a.filter} AND {b.filter}|{a.few}|({a.filter} OR {b.filter})]",
     "SELECT {c.list} FROM {a} {onward} {b} ON {a.link.b} {onward} {c} ON {b.match.c} WHERE [{a.few}|{a.filter}][| AND {c.filter}]",
@@ -62,7 +62,7 @@ pub const JOINS: &[&str] = &[
     // Joins on binary and binary-collated keys run inside each shard, like joins on numbers.
     "session/file/device session/file/device: SELECT {a.key}, COUNT(*), COUNT(DISTINCT {b.key}) FROM {a} {join} {b} ON {b.key} = {a.key} \
         GROUP BY 1",
-    // A join inside one shard, which may be on another replica set than the rest.
+    // A subquery that joins inside one shard, which may be on another replica set than the outer query's table.
     "SELECT x.n, {c.any} FROM (SELECT {b.sum} AS n FROM {a} {onward} {b} ON {a.tie.b} WHERE {a.key} = {a.value}) x, {c}{c.where}",
     // Locking reads.
     "SELECT {a.list}, {b.any} FROM {a} {onward} {b} ON {a.tie.b}{a.where} ORDER BY {a.order}, {b.order} {limit} [{lock}|FOR UPDATE OF a]",

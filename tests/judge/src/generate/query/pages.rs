@@ -1,5 +1,5 @@
-//! Templates for first rows and long listings. Rows that tie in the sort order are identical in the result, so that
-//! every LIMIT has one correct answer.
+//! SQL templates for queries with ORDER BY and LIMIT, and for long sorted results. Rows that tie in the sort order are
+//! identical in the result, so that every LIMIT has one correct answer.
 
 pub const PAGES: &[&str] = &[
     "SELECT [|||SQL_CALC_FOUND_ROWS ]{a.list} FROM {a}{a.where} ORDER BY {a.order} {limit}",
@@ -20,7 +20,7 @@ pub const PAGES: &[&str] = &[
     // Many rows of the first table tie in the sort order.
     "SELECT {a.number} FROM {a} {join} {b} ON {a.on.b}{b.where} ORDER BY {a.number}{direction} {limit}",
     "SELECT {a.key}, {b.list} FROM {a} {join} {b} ON {a.on.b}{b.where} ORDER BY {a.sort}{direction}, {b.order}, {a.primary} {limit}",
-    // With groups and DISTINCT.
+    // ORDER BY and LIMIT combined with GROUP BY or DISTINCT.
     "SELECT {a.primary}, {b.summary} FROM {a} {join} {b} ON {a.on.b}[{a.where}|{b.where}] GROUP BY {a.primary}\
         [|| HAVING {b.sum} {enough}] ORDER BY [{a.primary}|{a.backwards}] {limit}",
     "SELECT {a.primary}, {b.sum} FROM {a} {onward} {b} ON {a.on.b}{b.where} GROUP BY {a.primary}, {a.any} \

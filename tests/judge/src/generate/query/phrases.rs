@@ -2,7 +2,7 @@
 
 pub const PHRASES: &[(&str, &str)] = &[
     ("join", "[JOIN|JOIN|JOIN|LEFT JOIN|LEFT JOIN|RIGHT JOIN]"),
-    // Join types that keep the rows of the preceding tables in their sort position.
+    // Join types after which the result can still be sorted by the preceding tables' columns.
     ("onward", "[JOIN|JOIN|LEFT JOIN]"),
     ("direction", "[|| DESC| DESC| ASC]"),
     (
@@ -24,7 +24,7 @@ pub const PHRASES: &[(&str, &str)] = &[
         "few",
         "[{@.key} = {@.value}|{@.key} IN ({@.value}, {@.value2}, {@.value3})|{@.key} IN ({@.value}, {@.value2}, {@.value3})]",
     ),
-    // No stored date or time is near these bounds.
+    // Conditions relative to the current time. No stored value is near these bounds, so the clock does not matter.
     (
         "recent",
         "{@.moment} [> NOW() - INTERVAL 200 YEAR|< NOW() + INTERVAL 200 YEAR|>= CURDATE() - INTERVAL 70000 DAY]",

@@ -17,7 +17,7 @@ pub(super) enum Record<'a> {
         revision: u64,
         value: &'a str,
     },
-    /// Written by an unanswered write. The revision is unknown until an operation observes it.
+    /// The record was written by a write that got no response. Its revision is unknown until it is observed.
     After {
         floor: u64,
         value: &'a str,
@@ -105,8 +105,8 @@ pub(super) struct PlacedOperation<'a> {
     found_at: Option<u64>,
     /// Whether this is an unanswered write whose values no read returned.
     never_read: bool,
-    /// An earlier step that is interchangeable with this one. The search places it first, so that it tries only how
-    /// many equivalent steps took effect, not which.
+    /// The index of an earlier operation that is interchangeable with this one. The search orders that one first, so it
+    /// tries only how many of the equivalent operations took effect, not which.
     stand_in: Option<usize>,
 }
 
@@ -134,8 +134,8 @@ impl<'a> PlacedOperation<'a> {
         })
     }
 
-    /// Whether the records' state alone shows if this step can still take effect. That holds for an unanswered write
-    /// that expects a revision: after it or a competing write, no record has that revision again.
+    /// Whether the records' state alone shows if this operation can still take effect. True for an unanswered write
+    /// that expects a revision: once it or a competing write is applied, that revision never recurs.
     pub(super) fn is_told_by_state(&self) -> bool {
         !self.answered && self.changes().iter().any(|change| change.expected != 0)
     }
@@ -151,13 +151,13 @@ impl<'a> PlacedOperation<'a> {
         }
     }
 
-    /// The values that this step writes, with the indexes of their records.
+    /// The values that this operation writes, with the indexes of their records.
     fn values(&self) -> impl Iterator<Item = (usize, &'a str)> {
         let both = self.places.iter().zip(self.changes());
         both.filter_map(|(place, change)| Some((*place, change.value.as_deref()?)))
     }
 
-    /// The values that this step read, with the indexes of their records and their revisions.
+    /// The values that this operation read, with the indexes of their records and their revisions.
     fn found(&self) -> impl Iterator<Item = ((usize, &'a str), u64)> {
         let found = match &self.operation.answer {
             Some((_, Answer::Read { found })) if self.answered => found.as_slice(),
@@ -178,7 +178,7 @@ impl<'a> PlacedOperation<'a> {
         self.answered.then(|| self.operation.answered()).flatten()
     }
 
-    /// The state after this operation, if it can come next. An unanswered one is placed only if it changes something.
+    /// The state after this operation; `None` if it cannot come next, or is unanswered and would change nothing.
     pub(super) fn take(&self, state: &State<'a>) -> Option<State<'a>> {
         let answer = self.operation.answer.as_ref().map(|(_, answer)| answer);
         match (&self.operation.call, answer.filter(|_| self.answered)) {
@@ -230,8 +230,8 @@ impl<'a> PlacedOperation<'a> {
     }
 }
 
-/// Infers from all operations, for each unanswered write in call order, at which revision it took effect (if it did)
-/// and which others are equivalent. Otherwise the search would try every subset of those writes.
+/// For each write without a response, infers from the reads at which revision it took effect (if it did), and which
+/// other such writes are equivalent to it. Otherwise the search would try every subset of them.
 pub(super) fn put_together(mut steps: Vec<PlacedOperation<'_>>) -> Vec<PlacedOperation<'_>> {
     let found: BTreeMap<(usize, &str), u64> =
         steps.iter().flat_map(PlacedOperation::found).collect();

@@ -1,5 +1,5 @@
-//! A depth-first search for a valid order, which memoizes visited states (Wing and Gong, with Lowe's memoization). On
-//! failure it reports only how far it got.
+//! A depth-first search for a linearization of the operations (Wing and Gong, with Lowe's memoization of visited
+//! states). On failure it reports only the longest valid order that it found.
 
 use std::collections::HashSet;
 
@@ -7,9 +7,9 @@ use super::model::{PlacedOperation, State};
 
 /// How the search ended.
 pub(super) enum Searched<'a> {
-    /// A valid order exists.
+    /// A valid order of the operations exists: the history is linearizable.
     Found,
-    /// No valid order exists.
+    /// No valid order of the operations exists: the history is not linearizable.
     None(Furthest<'a>),
     /// The search exceeded its limit on states.
     GaveUp,
@@ -23,7 +23,7 @@ pub(super) struct Furthest<'a> {
 
 /// Calls and responses in time order, as a linked list from which the search removes and restores operations.
 struct Events {
-    /// For each event, its step and whether it is the response. The last index is the list's head and end.
+    /// Each event's operation index, and whether it is a response. The last entry is the list's sentinel.
     events: Vec<(usize, bool)>,
     next: Vec<usize>,
     previous: Vec<usize>,
@@ -90,7 +90,7 @@ impl Events {
     }
 }
 
-/// A step's 128-bit hash (splitmix64, twice). The XOR of hashes identifies a set of steps; collisions are negligible.
+/// An operation's 128-bit hash (splitmix64, twice). XORed hashes identify a set of operations, with rare collisions.
 fn mark(step: usize) -> u128 {
     let half = |seed: u64| {
         let mut mixed = seed.wrapping_mul(0x9e37_79b9_7f4a_7c15);
@@ -113,7 +113,7 @@ pub(super) fn search<'a>(
     let mut state = State::without(records);
     let mut placed = 0u128;
     let mut is_placed = vec![false; steps.len()];
-    // Steps that can be inferred from the state are left out of the memoization key.
+    // The memoization key omits operations for which the records' state shows whether they can still apply.
     let mark = |step: usize| {
         if steps[step].is_told_by_state() {
             0

@@ -2,9 +2,9 @@
 
 use super::*;
 
-/// One operation by line: `client called-answered what`, where what is one of
-/// `get x = a@3`, `get x y = a@3 -`, `put x 0 a = 3` (expected 0, written at 3), `del x 3 = 4`, `put x 0 a, y 0 b = 3`,
-/// `put x 0 a ! x 2` (conflict, x is at 2), `put x 0 a refused`; the end `-?` means that no answer came.
+/// Parses a history. Each line is `client call_time-response_time operation` (`?` as the time: no response). Examples:
+/// `get x y = a@3 -` (x is a at revision 3, y is absent), `put x 0 a = 3` (expected revision 0, written at 3), `del x 3
+/// = 4`, `put x 0 a, y 0 b = 3`, `put x 0 a ! x 2` (conflict: x is at 2), `put x 0 a refused`.
 fn history(text: &str) -> History {
     let mut history = History::default();
     for line in text.lines().map(str::trim).filter(|line| !line.is_empty()) {

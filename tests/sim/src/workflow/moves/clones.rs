@@ -7,7 +7,7 @@ use crate::random::Random;
 
 #[derive(Debug, Default)]
 pub struct CloningTablet {
-    /// The last order that it has, with its generation.
+    /// The last order that this tablet received from the coordinator, with its generation.
     pub order: Option<(CloneStage, u64)>,
     pub rows: Rows,
     pub executed: GtidSet,

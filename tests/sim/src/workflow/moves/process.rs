@@ -1,5 +1,5 @@
-//! A model of a move's process on one primary. It runs one statement at a time, and looks for a newer order only between
-//! its steps, so writes, faults and decisions come between any two statements.
+//! A model of the process that moves data, on one primary. It runs one statement at a time and reads new orders only
+//! between steps, so writes, faults and coordinator decisions can come between any two statements.
 
 use std::collections::VecDeque;
 
@@ -34,14 +34,14 @@ pub struct Process {
     pub report: WorkflowReport,
     statements: VecDeque<Statement>,
     round: usize,
-    /// It has done all that the order asks, and waits for the next one since then.
+    /// When the process finished its current order and began to wait for the next one.
     idle_since_ms: Option<u64>,
-    /// The index of the next transaction in the giver's log.
+    /// The index of the next transaction to apply from the source server's binary log.
     cursor: usize,
     sabotage: Option<Sabotage>,
 }
 
-/// The process's own server, and the other one while that is up.
+/// The server that a move's process runs on, and the other replica set's primary if that is up.
 pub struct Servers<'a> {
     pub own: &'a mut Server,
     pub other: Option<&'a Server>,
@@ -203,7 +203,7 @@ impl Process {
         }
     }
 
-    /// Applies a few transactions together with their position. True once the copy has all of `wanted`.
+    /// Applies a few of the source's transactions and saves the position. True once the copy has all of `wanted`.
     fn apply(
         &mut self,
         own: &mut Server,
@@ -229,7 +229,7 @@ impl Process {
             position.add(giver.source.clone(), next.number, next.number);
             applied += 1;
         }
-        // A giver that began as a clone also has the taker's own transactions, which are not in its log.
+        // Compare only the source's own GTIDs: if it began as a clone, it also has others that are not in its log.
         let is_done = position.contains(&wanted.of_server(giver.source.uuid()));
         own.positions.insert(
             self.round,

@@ -7,7 +7,7 @@ use vt_proto::gtid::{GtidSet, GtidSource};
 /// The version of each row, by its key.
 pub type Rows = BTreeMap<u8, u64>;
 
-/// A row event. None: the row does not exist.
+/// A binary log row event: the row's version before and after, where `None` means that the row does not exist.
 #[derive(Clone, Copy, Debug)]
 pub struct RowChange {
     pub key: u8,
@@ -16,7 +16,7 @@ pub struct RowChange {
 }
 
 impl RowChange {
-    /// False: the row is not as the event expects it.
+    /// Applies the row event. Returns false if the row did not match the event's before image.
     pub fn apply(&self, rows: &mut Rows) -> bool {
         let found = rows.remove(&self.key);
         rows.extend(self.after.map(|it| (self.key, it)));
@@ -26,7 +26,7 @@ impl RowChange {
 
 #[derive(Clone, Copy, Debug)]
 pub struct Transaction {
-    /// Of its GTID.
+    /// The sequence number in the transaction's GTID.
     pub number: u64,
     pub change: Option<RowChange>,
 }
@@ -43,15 +43,15 @@ pub struct Server {
     pub source: GtidSource,
     pub executed: GtidSet,
     pub log: Vec<Transaction>,
-    /// It is in the binary log, and waits for a replica until then. A failover may take it back.
+    /// A logged transaction that waits for a replica's ack until the given time. A failover may lose it.
     pub waiting: Option<(Transaction, u64)>,
-    /// The numbers that failovers have taken back. They are not given again, because a new primary has its own UUID.
+    /// The GTID numbers of transactions lost in failovers. They are never reused: a new primary has its own UUID.
     pub lost: Vec<u64>,
     pub copy: Option<Rows>,
     pub access: Access,
-    /// The control table: for each round, the other replica set's transactions that the copy has.
+    /// The control table: the other replica set's GTIDs that were applied here, by number of cut-overs so far.
     pub positions: BTreeMap<usize, GtidSet>,
-    /// A client's open transaction keeps the copy from being closed until then.
+    /// Until this time, a client's open transaction prevents blocking writes to the table for a cut-over.
     pub blocked_until_ms: u64,
     last_number: u64,
 }
@@ -82,7 +82,7 @@ impl Server {
         }
     }
 
-    /// False: its change does not fit the copy.
+    /// Commits the transaction. Returns false if its row event does not match the table's current row.
     pub fn commit(&mut self, transaction: Transaction) -> bool {
         let Transaction { number, change } = transaction;
         self.executed.add(self.source.clone(), number, number);
@@ -94,8 +94,8 @@ impl Server {
     pub fn run(&mut self, change: Option<RowChange>) -> bool {
         let transaction = self.next_transaction(change);
         let fits = self.commit(transaction);
-        // Its events name parked tables, which the copy in use does not have. So they cannot come back through a process
-        // that has missed the switch and still reads this log.
+        // Events on parked (renamed) tables match no table in use on the other server. So a process that missed the
+        // cut-over and still reads this log cannot apply them back; model that by dropping the change.
         if let Some(last) = self
             .log
             .last_mut()

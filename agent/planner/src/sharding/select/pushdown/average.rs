@@ -63,7 +63,7 @@ impl Pushdown<'_, '_> {
                 .then(|| quotient(" * 1.000000000000"));
         };
         let (top, scale, usage) = self.follow(place, scale)?;
-        // MySQL 9 rounds each operation's result, and 8.0 does not. They agree only on a single one's displayed result.
+        // MySQL 9 rounds after each operation, and 8.0 does not. They agree only if one operation's result is shown.
         let tree = self.statement.tree;
         let around =
             std::iter::successors(Some(place), |it| self.parent(*it).filter(|_| *it != top));
@@ -82,8 +82,8 @@ impl Pushdown<'_, '_> {
         Some([b"TRUNCATE(", &quotient(MORE_DIGITS)[..], digits.as_bytes()].concat())
     }
 
-    /// Rewrites an alias of an average in HAVING or an ORDER BY expression, where it has all its digits. `value` is its
-    /// expression.
+    /// Rewrites `alias`, which names an average, inside HAVING or an ORDER BY expression, where MySQL keeps all its
+    /// digits. `value` is the aliased expression.
     pub fn put_alias_of_average(&self, alias: NodeId, value: NodeId) -> Option<()> {
         let tree = self.statement.tree;
         let is_average = |it: NodeId| {

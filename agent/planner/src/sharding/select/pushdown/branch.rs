@@ -1,4 +1,4 @@
-//! Writes the query that one shard runs for a unit.
+//! Writes the query that one shard runs for a query block that is pushed down to the shards.
 
 use vt_sql::{
     Span,

@@ -7,8 +7,8 @@ use super::{Pushdown, count, is_group_by};
 use crate::sharding::catalog::column::ColumnKind;
 
 impl Pushdown<'_, '_> {
-    /// Whether the call is a SUM or AVG of quotients without GROUP BY. With it, MySQL usually rounds after each row, as
-    /// the shards do.
+    /// Whether the call is a SUM or AVG of quotients without GROUP BY. With GROUP BY, MySQL usually rounds after each
+    /// row, as the shards do.
     pub fn adds_quotients(&self, call: NodeId, function: Function) -> bool {
         let tree = self.statement.tree;
         let divides = |it| tree.kind(it) == NodeKind::Operator(Operator::Divide);

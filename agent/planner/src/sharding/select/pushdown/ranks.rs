@@ -75,7 +75,7 @@ impl Pushdown<'_, '_> {
         Some(TopRanks { over, last })
     }
 
-    /// Whether the filter is on this block as a derived table, which has the block's column names and is read nowhere else.
+    /// Whether the filter is on this query block, used as a derived table that has no column list and no other reader.
     fn is_only_use(&self, filter: &Filter) -> bool {
         let (tree, names) = (self.statement.tree, self.statement.names);
         let source = names.table(filter.table).source;

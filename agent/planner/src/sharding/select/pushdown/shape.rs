@@ -121,7 +121,7 @@ fn is_taken(name: &[u8]) -> bool {
     matches!(name, [b'p' | b'P', digits @ ..] if !digits.is_empty() && digits.iter().all(u8::is_ascii_digit))
 }
 
-/// Whether an ORDER BY expression has an ambiguous alias. There MySQL prefers a table's column of the same name.
+/// Whether an ORDER BY expression uses an alias that a table also has as a column; MySQL prefers the column.
 fn has_unclear_alias(statement: &Statement<'_>, block: &Block, order: NodeId) -> bool {
     let Statement {
         tree,

@@ -70,8 +70,8 @@ impl Pushdown<'_, '_> {
         }
         let probe = TypeProbe::new(self.part(shard, self.select(shard)), width, &unknown);
         let mut types = self.statement.questions.types(probe).ok()?.iter();
-        // A computed string may be coercible to a column's collation, like a literal. Fetched from another server, it
-        // no longer is.
+        // A computed string may adopt the collation of a column that it is compared with, as a literal does. Once
+        // fetched from another server, it keeps its own.
         let mut yielding = Vec::new();
         for index in unknown {
             let found = types.next()?.as_ref()?;
@@ -163,7 +163,7 @@ impl Pushdown<'_, '_> {
         text
     }
 
-    /// A column list for the derived table. Only final rows need one, because the client's column names may repeat.
+    /// The column list for the derived table of shard results. Needed only for final rows, whose names may repeat.
     fn column_list(&self, columns: &[&Column]) -> String {
         let names: Vec<&str> = columns.iter().map(|it| it.name.as_str()).collect();
         match self.finished {
@@ -251,7 +251,7 @@ impl Pushdown<'_, '_> {
                 Some(combiner) if !partial.is_key => {
                     list.push([combiner.as_bytes(), b"(", &name, b") AS ", &name].concat());
                 }
-                // Group by this column too: it depends on the keys, so it splits no group.
+                // Group by this column too: it depends on the GROUP BY keys, so the groups stay the same.
                 _ => {
                     list.push(name.clone());
                     keys.push(name);

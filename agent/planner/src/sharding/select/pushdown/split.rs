@@ -138,7 +138,7 @@ impl Pushdown<'_, '_> {
         is_exact.then(|| name_of(self.partial(node, text, stored.cloned())))
     }
 
-    /// Whether the shards only join, because an aggregate like GROUP_CONCAT cannot be combined from partial results.
+    /// Whether grouping is left to the answering server, since an aggregate like GROUP_CONCAT has no partial results.
     pub fn groups_afterwards(&self) -> bool {
         use Function::{GroupConcat, OtherAggregate};
         let tree = self.statement.tree;
@@ -146,13 +146,13 @@ impl Pushdown<'_, '_> {
         own.any(|it| matches!(tree.function(it), Some(GroupConcat | OtherAggregate)))
     }
 
-    /// The replacement for a column of an ungrouped row, or for one that the shards check to be constant in its group.
+    /// The shards' result column to read for a column that is neither aggregated nor a GROUP BY key.
     fn single(&self, node: NodeId, text: Vec<u8>, source: &TableColumn) -> Option<Vec<u8>> {
         let tree = self.statement.tree;
         if self.shape.form == Form::Rows {
             return self.of_each_row(node, text, source);
         }
-        // Only a shard that groups checks that the column depends on the keys.
+        // MySQL checks that the column depends on the GROUP BY keys only if the shard's query has the GROUP BY.
         let stored = source.stored(self.statement, self.all);
         let stored = stored.filter(|_| !self.groups_afterwards());
         let group = self.clause(NodeKind::GroupBy { rollup: false })?;
@@ -255,8 +255,8 @@ impl Pushdown<'_, '_> {
         [combiner.as_bytes(), b"(", &name_of(number), b")"].concat()
     }
 
-    /// Whether the shards' counts of distinct values add up, because no value is in two shards. Any other DISTINCT aggregate splits a
-    /// shard's groups, and ROLLUP joins them, so that a value would be counted twice.
+    /// Whether the shards' COUNT(DISTINCT) results can be summed, because no value is in two shards. Not with ROLLUP or
+    /// another DISTINCT aggregate: these regroup a shard's rows, so a value could be counted twice.
     fn counts_only_sharding_keys(&self) -> bool {
         let tree = self.statement.tree;
         own_nodes(tree, self.block)

@@ -20,8 +20,8 @@ impl Pushdown<'_, '_> {
                 let [item] = items[..] else { return None };
                 let value = self.value(item);
                 let argument = || tree.children(value).last();
-                // Shards evaluate the subquery for every row. Inside CASE or IF, MySQL might skip those for which it
-                // returns several rows.
+                // Shards evaluate the subquery for every row, and fail if it returns several rows. Inside CASE or IF, a
+                // single server might never have evaluated it for that row.
                 let is_aggregate = matches!(tree.kind(value), NodeKind::Call { .. });
                 let has_one_row = is_aggregate && tree.child(select, is_group_by).is_none();
                 if !has_one_row && !self.list().iter().any(|it| self.value(*it) == node) {

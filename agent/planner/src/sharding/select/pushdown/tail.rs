@@ -100,7 +100,7 @@ impl Pushdown<'_, '_> {
             })
     }
 
-    /// An expression with these splices, and with each alias of the select list replaced by what it stands for.
+    /// The text of an expression with `splices` applied, and each select-list alias replaced by its expression.
     pub fn without_aliases(&self, node: NodeId, splices: &Splices) -> Vec<u8> {
         let (tree, sql) = (self.statement.tree, self.statement.sql);
         let mut all = splices.clone();

@@ -125,7 +125,7 @@ fn is_short(column: &Column) -> bool {
     !column.kind.is_string() || column.size(0).is_some_and(|it| it <= KEY_LENGTH_MAX)
 }
 
-/// Whether comparing `target` with a literal of `source`'s value gives the same result as with the column.
+/// Whether `target = <literal of source's value>` gives the same result as `target = source`.
 pub fn compare_alike(source: &Column, target: &Column) -> bool {
     is_key(source)
         && is_key(target)

@@ -24,7 +24,7 @@ use crate::sharding::select::scan::order_index_hint;
 use crate::sharding::sql::select_item::keep_names;
 use crate::sharding::table::{RoutedTable, identity, keys};
 
-/// The minimum cost. An attempt may find too few rows, so a table with a selective condition should go first.
+/// The lowest cost assumed for reading a table's first rows. They may be too few, so selective tables go first.
 const COST_MIN: u64 = 500;
 
 pub struct FirstRows<'a> {
@@ -162,7 +162,7 @@ impl<'a> FirstRows<'a> {
         (count > self.count && returned < self.rows_expected).then_some(FirstRows { count, ..self })
     }
 
-    /// Reads these columns of the first rows, and whether the table has no more. `None` if that cannot be done exactly.
+    /// Reads `columns` of the table's first rows, and whether those are all its rows. `None` if it cannot be exact.
     pub fn probe(
         &self,
         statement: &Statement<'a>,

@@ -24,7 +24,7 @@ use crate::sharding::table::{RoutedTable, keys};
 /// The maximum bytes of SQL that the keys of one edge may add to a statement, summed over all shards.
 pub const SQL_BYTES_MAX: usize = 4 << 20;
 
-/// A row of a probe: see [`Probe`].
+/// One result row of a [`Probe`], a query that the planner runs while planning.
 pub type Row = Vec<Vec<u8>>;
 
 pub struct ProbedRows<'a> {
@@ -68,7 +68,7 @@ pub fn question<'a>(
             scan.select(&[head, list.as_bytes()].concat(), *shard, limit, false)
         });
         let mut sql = branches.collect::<Vec<_>>().join(&b" UNION ALL "[..]);
-        // A single query already has a LIMIT, and MySQL 8.0.26 rejects a second one.
+        // Only a union needs a LIMIT appended: one shard's query has its own, and MySQL 8.0.26 rejects a second.
         if shards.len() > 1 {
             sql.extend(&end);
         }
@@ -134,7 +134,7 @@ pub fn column_name(statement: &Statement<'_>, table: &RoutedTable<'_>, column: &
 fn in_list<'v>(name: &[u8], values: impl IntoIterator<Item = &'v [u8]>) -> Vec<u8> {
     let values: Vec<&[u8]> = values.into_iter().collect();
     let list = values.join(&b","[..]);
-    // Repeat a single value: MySQL 8.0.26 would compare that equality with the client's, and fail on collations.
+    // List a lone string twice, or MySQL 8.0.26 compares it with the client's equality and fails on collations.
     if values.len() == 1 && list.windows(8).any(|it| it == b"_utf8mb4") {
         [name, b" IN (", &list, b",", &list, b")"].concat()
     } else {
@@ -169,7 +169,7 @@ impl<'a> ProbedRows<'a> {
         }
         let shards = self.by_shard();
         table.shards.retain(|it| shards.contains_key(it));
-        // With a snapshot, a single shard's real table gives the same rows, and keeps what a derived table would lose.
+        // With a snapshot the added conditions are optional, so one shard can use its real, not a derived, table.
         table.reduction.is_required |= shards.is_empty()
             || !statement.catalog.has_snapshot()
             || Scan::of(statement, table).locks();
@@ -269,7 +269,7 @@ impl<'a> ProbedRows<'a> {
         }
         if !target.is_copied {
             target.shards.retain(|it| by_shard.contains_key(it));
-            // With no shard left, the planner would otherwise use any real shard, and might scan all of it.
+            // If no shard has the keys, keep the condition, or the planner picks any shard and might scan it all.
             target.reduction.is_required |= target.shards.is_empty();
         }
         for (shard, values) in by_shard {

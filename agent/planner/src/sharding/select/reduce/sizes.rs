@@ -148,7 +148,7 @@ pub fn estimate<'a>(
 ) -> Result<(), Refusal> {
     let mut by_set: BTreeMap<usize, Vec<(usize, usize)>> = BTreeMap::new();
     for (index, table) in all.iter().enumerate() {
-        // A view is left unexpanded only if the user may not read its table, so MySQL would refuse the EXPLAIN.
+        // A view is not replaced by its query only if the user may not read its table; MySQL would refuse the EXPLAIN.
         if table.is_view(statement) {
             sizes[index].get_or_insert(Size::of(ROWS_OF_VIEW, Source::Guess));
         }

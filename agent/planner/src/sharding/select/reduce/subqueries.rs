@@ -15,7 +15,7 @@ use crate::sharding::context::Statement;
 use crate::sharding::select::scan::Scan;
 use crate::sharding::table::{RoutedTable, path, unqualify};
 
-/// Pushes WHERE conditions with shard-local subqueries to the shards. Returns their tables, which need no other read.
+/// Moves WHERE conditions with shard-local subqueries into the shards' queries. Returns the subqueries' tables.
 pub fn absorb(
     statement: &Statement<'_>,
     all: &mut [RoutedTable<'_>],

@@ -3,7 +3,7 @@
 use super::*;
 use crate::consensus::member::stall::{PROBE_TICKS, STALL_TICKS};
 
-/// The rounds needed to detect that an idle disk hangs.
+/// The simulation rounds needed to detect that an idle disk hangs.
 const NOTICED_ROUNDS: usize = (PROBE_TICKS + STALL_TICKS) as usize;
 /// The rounds of a successful leadership transfer: the request, the votes, and the first entry.
 const HAND_OVER_ROUNDS: usize = 3;
@@ -172,7 +172,7 @@ fn messages_to_a_member_whose_disk_hangs_do_not_pile_up() {
     world.rounds(5);
     let hung = (1..=3).find(|id| *id != leader).unwrap();
     world.hung.insert(hung);
-    // Each round adds a batch to the disk queue.
+    // Each simulation round adds a batch to the disk queue.
     world.rounds(40 * advance::WRITES_MAX);
     let waits = world.member(hung).in_flight.len();
     assert_eq!(waits, advance::WRITES_MAX);

@@ -31,7 +31,7 @@ use crate::{
 /// A last-resort timeout. Each command has a shorter one of its own, with a better message.
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(900);
 const WRITERS_PER_ROUTER: usize = 4;
-/// A workflow yields to applications and waits for replicas. With more writers, six servers on a small machine never catch up.
+/// Few writers: a workflow throttles itself under load, and with more, six servers on a small machine never catch up.
 const WRITERS_PER_ROUTER_IN_WORKFLOWS: usize = 1;
 /// Writes that must be acknowledged before the crash, and again after the failover.
 const WRITES: usize = 1_000;
@@ -198,7 +198,7 @@ impl DemoCluster {
             writers.go_on(WRITES, UP_TIMEOUT).await,
             "the cluster accepts no writes"
         );
-        // At full speed the writers use all CPU time of a small machine, and the copy is throttled for them.
+        // The writers are slowed: at full speed they use all CPU of a small machine, and the copy is throttled.
         writers.slow_down();
         writers.forget_gaps();
         self.vtctl(command).await?;
@@ -284,7 +284,7 @@ async fn query(router: &Login, keyspace: &str, sql: &str) -> anyhow::Result<Opti
     answer.with_context(|| format!("cannot run {sql}"))
 }
 
-/// A child process keeps the command's progress lines and tables out of the demo's output.
+/// Runs vtctl as a child process, which keeps its progress lines and tables out of the demo's output.
 async fn vtctl(dir: &Path, words: &[&OsStr]) -> anyhow::Result<String> {
     let running = Command::new(env::current_exe().context("cannot find this program's file")?)
         .arg("--dir")

@@ -155,7 +155,7 @@ impl Scan<'_> {
         Ok(())
     }
 
-    /// Checks a batch in one transaction, with NOWAIT to avoid deadlocks: writers lock the two tables in either order.
+    /// Checks suspect rows in one transaction. NOWAIT avoids deadlocks: writers lock table and lookup in either order.
     async fn decide(
         &mut self,
         side: Side,
@@ -170,7 +170,7 @@ impl Scan<'_> {
         } else {
             " FOR SHARE NOWAIT"
         };
-        // The lookup entries are locked first: while an entry is locked, no row can get its value.
+        // The lookup entries are locked first: while one is locked, no writer can give its column value to a row.
         let query = self.check.entries_of(suspects)? + lock;
         let entries = self.read(Side::Lookup, query.clone()).await?;
         let mut owners = Vec::new();
