@@ -172,7 +172,7 @@ fn reports(
 #[cfg(test)]
 mod tests {
     #[test]
-    fn systemd_lets_the_agent_outlive_a_task_that_is_killed_for_memory() {
+    fn the_systemd_unit_keeps_the_agent_running_when_a_child_process_is_oom_killed() {
         let unit = include_str!("../../systemd/vt-agent.service");
         assert!(unit.lines().any(|line| line == "OOMPolicy=continue"));
     }

@@ -103,7 +103,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_newer_group_of_the_same_cluster_replaces_the_known_cluster_id() {
+    fn the_known_cluster_id_is_replaced_only_by_a_newer_id_of_the_same_cluster() {
         let known = watch::Sender::new(String::new());
         for (theirs, relation, after) in [
             ("a-1", Kinship::Newer, "a-1"),

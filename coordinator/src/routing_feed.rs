@@ -316,7 +316,7 @@ mod tests {
     }
 
     #[test]
-    fn the_delta_window_is_also_bounded_in_bytes() {
+    fn the_history_of_routing_deltas_is_limited_in_bytes() {
         let feed = RoutingFeed::default();
         for revision in 1..=200 {
             let snapshot = snapshot(revision * 4_000, 4_000);

@@ -239,7 +239,7 @@ async fn named_leader<T>(mut ask: impl AsyncFnMut() -> Result<T, Status>) -> Str
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn followers_name_the_leader() {
+async fn a_follower_answers_requests_with_the_leaders_address() {
     let group = Group::start().await;
     let leader = group.leader().await;
     let expected = group.members[&leader].0.clone();

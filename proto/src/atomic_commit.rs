@@ -210,7 +210,7 @@ mod tests {
     }
 
     #[test]
-    fn a_decision_lists_its_participants() {
+    fn a_distributed_commit_decision_lists_its_participating_replica_sets() {
         let sets = ["a", "b-2"].map(|it| it.parse::<ReplicaSetName>().unwrap());
         assert!(
             CommitId(1)

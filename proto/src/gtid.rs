@@ -371,7 +371,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn set_laws_hold(a in any_set(), b in any_set()) {
+        fn gtid_set_union_and_subtraction_obey_the_laws_of_set_algebra(a in any_set(), b in any_set()) {
             let both = a.union(&b);
             prop_assert_eq!(&both, &b.union(&a));
             prop_assert!(both.contains(&a) && both.contains(&b));

@@ -251,7 +251,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_range_has_the_expected_text_schema_name_and_ids() {
+    fn a_key_range_has_the_expected_text_form_schema_name_and_keyspace_ids() {
         let keyspace: KeyspaceName = "customer".parse().unwrap();
         for (text, schema, inside, outside) in [
             ("-", "customer", &[0x00u8][..], None),
@@ -309,7 +309,7 @@ mod tests {
     }
 
     #[test]
-    fn a_range_is_divided_with_short_bounds() {
+    fn a_key_range_is_split_evenly_with_short_hex_boundaries() {
         for (range, count, parts) in [
             ("-", 2, "-80 80-"),
             ("80-", 4, "80-a0 a0-c0 c0-e0 e0-"),

@@ -49,7 +49,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_caller_is_answered_once_and_a_full_table_drops_the_oldest() {
+    fn each_waiting_caller_is_answered_once_and_the_oldest_is_dropped_at_the_limit() {
         let mut waiting = WaitingCallers::new(2, |name: &&str| *name == "left");
         let (first, second) = (waiting.add("first"), waiting.add("second"));
         assert_eq!(waiting.take(second), Some("second"));

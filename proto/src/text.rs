@@ -144,7 +144,7 @@ mod tests {
     }
 
     #[test]
-    fn a_toml_error_gets_the_line_number_of_its_key() {
+    fn a_toml_error_gets_the_line_number_of_the_setting_it_names() {
         let toml = "port = 1\n# kind = 1\n[mysqld]\n  port=\"a\"\n[extra]\n";
         for (mistake, line) in [
             ("port: no", " (line 1)"),

@@ -512,7 +512,7 @@ mod tests {
 
     /// Agents and routers of different versions must compute the same name.
     #[test]
-    fn each_keyspace_has_an_account_that_no_user_can_take() {
+    fn each_keyspace_has_an_internal_mysql_account_whose_name_no_user_can_take() {
         let account = |name: &str| User::of_keyspace(&name.parse().unwrap());
         assert_eq!(account("shop").name.as_str(), "vtk_shop_8d9001d32c6a703d");
         let long = "a".repeat(63);

@@ -449,7 +449,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_mark_is_read_back_whatever_its_statement_contains() {
+    fn the_marker_comment_on_workflow_ddl_is_parsed_back_whatever_the_statement_contains() {
         let alter = Mark::Alter {
             schema: "shop".to_owned(),
             statement: "ALTER TABLE t COMMENT '*/ é'".to_owned(),

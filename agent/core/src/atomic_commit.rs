@@ -191,7 +191,7 @@ mod tests {
     }
 
     #[test]
-    fn two_phase_commit_is_not_used_for_one_writer_or_a_writer_that_is_no_branch() {
+    fn two_phase_commit_is_not_used_for_one_writer_or_if_a_writer_is_not_an_xa_branch() {
         for (text, by_default, if_required) in [
             ("a b c", Protocol::InTurn, Protocol::InTurn),
             ("A b c!", Protocol::InTurn, Protocol::InTurn),
@@ -204,7 +204,7 @@ mod tests {
     }
 
     #[test]
-    fn the_decision_row_is_written_before_any_branch_is_prepared() {
+    fn the_commit_decision_row_is_written_before_any_xa_branch_is_prepared() {
         let expected = Protocol::TwoPhases {
             rounds: vec![
                 vec![(3, LockGate)],
@@ -225,7 +225,7 @@ mod tests {
     }
 
     #[test]
-    fn a_branch_is_overdue_if_it_is_still_prepared_after_the_time_limit() {
+    fn an_xa_branch_is_overdue_if_it_is_still_prepared_after_the_time_limit() {
         let xid = |number| Xid {
             id: CommitId(1),
             number,
@@ -238,7 +238,7 @@ mod tests {
     }
 
     #[test]
-    fn a_receipt_is_deleted_only_in_the_second_pass_that_sees_it() {
+    fn the_row_that_proves_an_xa_commit_is_deleted_only_by_the_second_cleanup_that_sees_it() {
         let mut receipts = Receipts::default();
         assert!(!receipts.may_delete(CommitId(2)));
         receipts.begin_pass();

@@ -464,7 +464,7 @@ mod tests {
     }
 
     #[test]
-    fn the_same_rows_result_wherever_the_file_is_split() {
+    fn load_data_parses_the_same_rows_wherever_its_input_is_split_into_chunks() {
         let sql = r#"LOAD DATA LOCAL INFILE 'f' INTO TABLE k.t FIELDS TERMINATED BY ',' OPTIONALLY ENCLOSED BY '"' LINES TERMINATED BY '\r\n' IGNORE 1 LINES"#;
         let file =
             "a,b\r\n1,\"x,\"\"y\r\n\"\r\n\\N,NULL\r\n\"NULL\",\"a\"b\"\r\n3\r\n4,é,5".as_bytes();
@@ -491,7 +491,7 @@ mod tests {
     }
 
     #[test]
-    fn user_variables_in_set_are_replaced_by_their_fields() {
+    fn user_variables_in_a_load_data_set_clause_are_replaced_by_their_input_fields() {
         let mut load = load(
             "LOAD DATA LOCAL INFILE 'f' REPLACE INTO TABLE t LINES STARTING BY '>' (@V, a, b) SET b = IF(@v = '', @other, @v)",
         );

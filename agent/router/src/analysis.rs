@@ -431,7 +431,7 @@ mod tests {
     }
 
     #[test]
-    fn each_keyspace_is_listed_once() {
+    fn a_keyspace_named_several_times_in_a_statement_is_listed_once() {
         assert_eq!(
             analysed("SELECT * FROM a.t JOIN `a`.u JOIN b.v").schemas,
             ["a", "b"]
@@ -445,7 +445,7 @@ mod tests {
     }
 
     #[test]
-    fn use_among_other_statements_and_create_database_are_refused() {
+    fn use_in_a_multi_statement_query_and_create_database_are_refused() {
         let refused = analyse(b"USE a; SELECT 1", &LexOptions::default());
         assert_eq!(refused.unwrap_err(), RouterError::NotAmongSeveral);
         assert!(analyse(b"CREATE DATABASE a", &LexOptions::default()).is_err());

@@ -252,7 +252,7 @@ mod tests {
     }
 
     #[test]
-    fn a_replica_set_with_an_older_epoch_is_marked_as_moving() {
+    fn a_replica_set_reported_with_an_older_epoch_is_treated_as_changing_its_primary() {
         let topology = Topology::new(snapshot(1, 3));
         let mut changes = topology.subscribe();
         changes.mark_unchanged();

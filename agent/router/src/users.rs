@@ -419,7 +419,7 @@ mod tests {
     }
 
     #[test]
-    fn errors_do_not_quote_the_file() {
+    fn parse_errors_do_not_reveal_secrets_from_the_users_file() {
         for text in [
             "[[user]]\nname = 'app'\nnative = 'c0ffee\n",
             "[[user]]\npassword = 'c0ffee'\n",

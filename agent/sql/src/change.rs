@@ -172,7 +172,7 @@ mod tests {
     }
 
     #[test]
-    fn ddl_of_the_schema_and_the_settings_of_dumps_pass() {
+    fn ddl_for_the_target_schema_and_mysqldump_set_statements_are_accepted() {
         let texts = [
             "/*!40101 SET @OLD_SQL_MODE=@@SQL_MODE, SQL_MODE='NO_AUTO_VALUE_ON_ZERO' */",
             "/*!40014 SET @OLD_FOREIGN_KEY_CHECKS=@@FOREIGN_KEY_CHECKS, FOREIGN_KEY_CHECKS=0 */",
@@ -194,7 +194,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_new_sequence_table_may_get_its_row() {
+    fn a_schema_change_may_insert_only_the_first_row_of_a_new_sequence_table() {
         let create = "create table s (id int, next_id bigint) comment 'vitess_sequence'";
         let insert = "insert into s(id, next_id) values(0, 1000)";
         assert_eq!(refused(&[create, insert]), None);

@@ -90,7 +90,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_later_statement_keeps_its_version_comment() {
+    fn a_version_comment_opening_a_later_statement_does_not_hide_the_statements_after_it() {
         let sql = b"DO 1; /*!50000 SELECT 2 */* 3; DROP TABLE t; -- */";
         let options = LexOptions::default();
         let kinds = Vec::from_iter(statements(sql, &options).map(|it| it.kind));

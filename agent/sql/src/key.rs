@@ -168,7 +168,7 @@ mod tests {
     }
 
     #[test]
-    fn existing_buffer_content_is_not_merged_into_a_list() {
+    fn appending_a_statement_fingerprint_leaves_earlier_buffer_content_unchanged() {
         let cases: [(&[u8], &[u8]); 3] = [(b"(?,", b"1"), (b"(?+,", b"1"), (b"(?),(?", b")")];
         for (before, sql) in cases {
             let (mut key, mut both) = (Vec::new(), before.to_vec());

@@ -132,7 +132,7 @@ mod tests {
     }
 
     #[test]
-    fn no_value_is_left_under_any_sql_mode() {
+    fn masking_leaves_no_original_literal_under_any_sql_mode() {
         for (sql, sql_mode) in [
             (r"SELECT 'a\', 'secret'", "NO_BACKSLASH_ESCAPES"),
             (r"SELECT 'a\', secret'", ""),

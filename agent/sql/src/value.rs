@@ -273,7 +273,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn values_keep_their_type() {
+    fn column_values_become_sql_literals_of_the_same_type() {
         let sjis = || Form::of_column("varchar", "sjis_bin");
         let either = || Form::BytesOr(Box::new(Form::Text));
         for (form, field, expected) in [

@@ -87,7 +87,7 @@ mod tests {
     use std::{fs, os::unix::fs::PermissionsExt as _};
 
     #[test]
-    fn the_check_reports_every_file_that_startup_would_refuse() {
+    fn the_configuration_check_reports_every_file_that_startup_would_refuse() {
         let dir = tempfile::tempdir().unwrap();
         let write = |name: &str, text: &str| {
             let path = dir.path().join(name);

@@ -33,7 +33,7 @@ fn load_text(text: impl Fn(&Path) -> String) -> (tempfile::TempDir, Result<Confi
 }
 
 #[test]
-fn a_complete_file_is_read_with_its_defaults() {
+fn a_complete_configuration_file_loads_and_omitted_settings_get_defaults() {
     let (dir, loaded) = load_text(complete);
     let config = loaded.unwrap();
     let (tablet, mysqld) = config.tablet.clone().unwrap();
@@ -76,7 +76,7 @@ fn a_complete_file_is_read_with_its_defaults() {
 }
 
 #[test]
-fn a_tablet_without_a_router_can_verify_servers() {
+fn a_tablet_without_a_router_may_enable_verification_of_server_certificates() {
     let with = |value: &str, end: &str| {
         let text = |dir: &Path| {
             format!(

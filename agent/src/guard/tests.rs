@@ -264,7 +264,7 @@ fn the_fence_marker_prevents_starting_mysqld() {
 }
 
 #[test]
-fn stop_sends_sigterm_but_sigkill_to_an_open_primary() {
+fn stop_sends_mysqld_sigterm_but_sigkill_if_it_is_a_writable_primary() {
     let cases = [(SLEEPING, false, 15), (SLEEPING, true, 9)];
     for (script, is_primary, signal) in cases {
         let lab = Lab::new(script);
@@ -299,7 +299,7 @@ fn a_stop_that_hangs_turns_into_a_kill() {
 }
 
 #[test]
-fn a_stopping_guard_sends_mysqld_sigterm_but_sigkill_to_an_open_primary() {
+fn a_stopping_supervisor_sends_mysqld_sigterm_but_sigkill_if_it_is_a_writable_primary() {
     for (is_primary, signal) in [(false, 15), (true, 9)] {
         let mut lab = Lab::new(SLEEPING);
         lab.start();
@@ -328,7 +328,7 @@ enum Then {
 }
 
 #[test]
-fn an_open_primary_may_hand_over_before_its_guard_ends_it() {
+fn a_writable_primary_gets_time_to_switch_over_before_its_supervisor_stops_it() {
     for (then, signal) in [
         (Then::HandsOver, 15),
         (Then::ToldAgain, 9),
@@ -359,7 +359,7 @@ fn an_open_primary_may_hand_over_before_its_guard_ends_it() {
 }
 
 #[test]
-fn mysqld_outlives_a_killed_guard_and_is_adopted() {
+fn mysqld_outlives_a_killed_supervisor_and_is_adopted_by_the_next_one() {
     let mut lab = Lab::new(SLEEPING);
     lab.start();
     let before = lab.ask(&Request::Status);
@@ -415,7 +415,7 @@ fn a_mysqld_that_is_initialising_the_data_directory_is_not_adopted() {
 }
 
 #[test]
-fn a_second_guard_in_the_same_directory_fails_to_start() {
+fn a_second_mysqld_supervisor_in_the_same_directory_fails_to_start() {
     let lab = Lab::new(SLEEPING);
     let mut second = start_guard_process(lab.dir());
     assert!(!second.wait().unwrap().success());
@@ -423,7 +423,7 @@ fn a_second_guard_in_the_same_directory_fails_to_start() {
 }
 
 #[test]
-fn lock_alone_waits_for_a_lock_that_is_about_to_be_released() {
+fn taking_an_exclusive_file_lock_waits_for_a_holder_that_is_about_to_release_it() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("lock");
     let before = lock_alone(&path).unwrap().unwrap();

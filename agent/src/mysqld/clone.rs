@@ -396,7 +396,7 @@ mod tests {
 
     #[tokio::test]
     #[ignore = "make long SUITE=servers"]
-    async fn a_stalled_clone_is_aborted() {
+    async fn a_stalled_clone_is_aborted_after_its_time_limit() {
         let (donor, recipient) = donor_and_recipient().await;
         let insert = "INSERT INTO d.t VALUES (1)".to_owned();
         let writing = donor.write_unacknowledged(insert).await;

@@ -96,7 +96,7 @@ fn shortened(mut pairs: Vec<(u64, u64)>) -> Vec<(u64, u64)> {
 #[cfg(test)]
 mod tests {
     #[test]
-    fn a_wait_is_kept_if_the_holder_itself_waits_for_a_different_connection() {
+    fn a_lock_wait_is_kept_if_the_lock_holder_itself_waits_for_a_different_connection() {
         let pairs = vec![(1, 2), (1, 3), (3, 4)];
         assert_eq!(super::shortened(pairs.clone()), pairs);
     }

@@ -151,7 +151,8 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn saved_transactions_are_reported_without_waiting_for_the_next_period() {
+    async fn transactions_discarded_by_a_failover_are_listed_without_waiting_for_the_periodic_scan()
+    {
         let directory = tempfile::tempdir().unwrap();
         let scanner = LostScanner::new(directory.path().to_owned());
         fs::create_dir(directory.path().join("1-uuid")).unwrap();
@@ -161,7 +162,7 @@ mod tests {
     }
 
     #[test]
-    fn list_returns_a_limited_number_of_the_newest_entries_oldest_first() {
+    fn only_the_newest_directories_of_discarded_transactions_are_listed_oldest_first() {
         let directory = tempfile::tempdir().unwrap();
         assert_eq!(list(directory.path()), Lost::default());
         assert_eq!(list(&directory.path().join("none")), Lost::default());

@@ -41,7 +41,7 @@ fn directory(message: &str) -> Option<&str> {
 #[cfg(test)]
 mod tests {
     #[test]
-    fn only_a_name_inside_the_data_directory_is_extracted_from_the_error() {
+    fn only_a_path_inside_the_data_directory_is_extracted_from_a_mysqld_error() {
         for (path, expected) in [
             ("./vitrail", Some("vitrail")),
             ("./shop@0024_80", Some("shop@0024_80")),

@@ -157,7 +157,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn unsafe_values_are_found_in_any_spelling() {
+    fn unsafe_mysqld_settings_are_detected_in_any_spelling() {
         for (line, corrected) in [
             (
                 "slave-skip-errors = 1062,1032",
@@ -189,7 +189,7 @@ mod tests {
     }
 
     #[test]
-    fn folders_outside_the_data_directory_are_found() {
+    fn settings_that_point_outside_the_data_directory_are_detected() {
         for (value, is_outside) in [
             ("/fast", true),
             ("undo", true),

@@ -21,7 +21,7 @@ use super::{
 use crate::guard::protocol::Server;
 
 #[tokio::test]
-async fn a_tablet_is_initialised_adopted_killed_restarted_and_stopped() {
+async fn mysqld_can_be_initialised_adopted_by_a_new_guard_process_killed_restarted_and_stopped() {
     let mut tablet = TestTablet::up("zone1-100").await;
     let mut admin = tablet.admin().await;
     the_settings_hold(&mut admin).await;
@@ -359,7 +359,7 @@ async fn an_incomplete_data_directory_is_initialised_again() {
 
 #[tokio::test]
 #[ignore = "make long SUITE=servers"]
-async fn a_template_on_which_mysqld_cannot_start_is_recreated() {
+async fn a_template_data_directory_on_which_mysqld_cannot_start_is_recreated() {
     let host = tempfile::tempdir().unwrap();
     let mut tablet = TestTablet::new("zone1-100").await;
     tablet.template = Some(host.path().to_owned());

@@ -164,7 +164,7 @@ mod tests {
     use vt_kit::eventually;
 
     #[tokio::test]
-    async fn a_source_is_asked_once_for_each_connection() {
+    async fn the_replication_source_is_queried_for_its_gtids_once_per_replication_connection() {
         let tablet = TestTablet::up("zone1-100").await;
         let mut admin = tablet.admin().await;
         admin

@@ -276,7 +276,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn this_process_has_open_files_below_its_limit() {
+    fn the_open_file_count_and_limit_of_a_process_are_reported() {
         let facts = process("test", std::process::id());
         assert!(facts.open_files >= Some(3) && facts.open_files < facts.open_files_max);
     }

@@ -144,7 +144,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn lost_transactions_are_read_in_chunks_up_to_the_end_of_the_file() {
+    async fn a_file_of_transactions_discarded_by_a_failover_is_read_in_chunks_up_to_its_end() {
         let directory = tempfile::tempdir().unwrap();
         let files = lost_files(directory.path());
         for (offset, length_max, expected) in
@@ -160,7 +160,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn lost_transactions_are_removed_only_if_the_gtid_set_matches_exactly() {
+    async fn saved_transactions_discarded_by_a_failover_are_deleted_only_if_the_gtid_set_matches() {
         let directory = tempfile::tempdir().unwrap();
         let files = lost_files(directory.path());
         let forget = async |gtids: &str| {

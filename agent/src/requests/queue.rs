@@ -42,7 +42,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_request_waits_for_the_one_before_and_a_full_queue_refuses() {
+    async fn requests_run_one_at_a_time_and_are_refused_when_the_queue_is_full() {
         let queue = Queue::new(2, "full");
         let quick = || queue.run(ready(Ok::<_, String>(7)));
         let mut hanging = Box::pin(queue.run(pending::<Result<u8, String>>()));

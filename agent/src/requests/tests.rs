@@ -38,7 +38,7 @@ fn request(what: Option<What>) -> AgentRequest {
 }
 
 #[tokio::test]
-async fn requests_to_a_tablet_are_carried_out_only_on_its_own_stream() {
+async fn a_tablet_request_is_served_on_the_tablet_stream_and_refused_on_the_router_stream() {
     let dir = tempfile::tempdir().unwrap();
     let dispatcher = dispatcher(dir.path());
     fs::create_dir_all(dir.path().join("lost/3-uuid")).unwrap();

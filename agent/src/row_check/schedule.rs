@@ -96,7 +96,7 @@ mod tests {
     }
 
     #[test]
-    fn a_replica_is_checked_every_week_and_continues_after_an_error() {
+    fn a_replicas_rows_are_checked_weekly_and_the_check_resumes_after_an_error() {
         let check = &mut RowCheck::default();
         assert!(step(check, None, &at(0)) && !check.is_running);
         assert!(!step(
@@ -118,7 +118,7 @@ mod tests {
     }
 
     #[test]
-    fn differences_outlast_a_cancelled_check_and_a_promotion_but_not_a_clone() {
+    fn recorded_row_differences_survive_a_cancelled_check_and_a_promotion_but_not_a_clone() {
         let check = &mut RowCheck::default();
         step(check, None, &at(0));
         check.differences.push(TableDifference::default());

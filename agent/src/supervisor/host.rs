@@ -541,7 +541,7 @@ mod tests {
     use crate::mysqld::OWNER_FILE;
 
     #[test]
-    fn missing_data_is_not_reinitialised_until_an_operator_gives_it_up() {
+    fn a_missing_data_directory_is_not_reinitialised_until_an_operator_accepts_the_loss() {
         let host = tempfile::tempdir().unwrap();
         let volume = host.path().join("volume");
         let layout = Layout::new(host.path(), Some(&volume));

@@ -186,7 +186,8 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_stalled_disk_is_reported_during_an_action_and_does_not_delay_a_newer_epoch() {
+    async fn a_stalled_disk_is_reported_during_an_action_and_does_not_delay_a_newer_desired_state()
+    {
         let (reports, mut seen) = watch::channel(Some(last()));
         let (orders, arrivals) = watch::channel(Some(order(4)));
         let beside = BackgroundProbes {

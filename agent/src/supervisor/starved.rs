@@ -56,7 +56,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_sleep_that_overruns_marks_the_host_as_starved() {
+    fn a_sleep_that_takes_far_too_long_marks_the_host_as_cpu_starved() {
         let mut starved = Starved::default();
         let period = Duration::from_millis(100);
         starved.slept(period, period * 3);

@@ -82,7 +82,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_restore_takes_the_tablets_fulltext_settings_and_not_its_memory() {
+    fn a_restore_uses_the_tablets_fulltext_settings_but_not_its_buffer_pool_size() {
         let text = "[mysqld]\ninnodb_ft_min_token_size = 2 # for 'tv'\ninnodb_buffer_pool_size=64G\nskip-innodb-ft-enable-stopword\n\
             ;ngram_token_size=9\n[mysqld-8.0]\nngram_token_size=1\n[mysqld-8.4]\nloose-ngram-token-size=3\r\n\
             [client]\ninnodb_strict_mode=0\n[server]\ninnodb_ft_server_stopword_table='shop/stop'\n";
@@ -110,7 +110,7 @@ mod tests {
     }
 
     #[test]
-    fn the_restore_group_may_set_memory_but_not_paths() {
+    fn the_restore_section_of_the_option_file_may_set_the_buffer_pool_size_but_not_paths() {
         let own = "[vitrail-restore]\ninnodb-buffer-pool-size = 8G\n";
         assert_eq!(
             of_include(own, "8.4").unwrap(),

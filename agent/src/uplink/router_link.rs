@@ -200,7 +200,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_request_that_would_break_the_stream_is_refused_with_the_limit() {
+    async fn an_oversized_request_is_refused_with_an_error_that_names_the_size_limit() {
         let (elsewhere, mut line) = asking();
         line.is_connected.send_replace(true);
         let question = AgentRequest {

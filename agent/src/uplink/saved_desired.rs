@@ -191,7 +191,7 @@ mod tests {
     }
 
     #[test]
-    fn a_truncated_or_corrupted_file_is_never_loaded() {
+    fn a_truncated_or_corrupted_desired_state_file_is_never_loaded() {
         let directory = tempfile::tempdir().unwrap();
         let kept = SavedDesired::new(directory.path());
         let whole = encode("c".into(), order()).unwrap();

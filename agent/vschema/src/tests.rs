@@ -107,7 +107,7 @@ const KNOWN: [(&str, &str); 5] = [
 /// `VT_VSCHEMAS` names a folder of vschemas, each of one keyspace or of all.
 #[test]
 #[ignore = "needs VT_VSCHEMAS: a folder of vschemas"]
-fn a_folder_of_vschemas_is_read() {
+fn every_vschema_in_an_external_folder_can_be_parsed() {
     let folder = std::env::var_os("VT_VSCHEMAS").expect("set VT_VSCHEMAS to a folder of vschemas");
     for entry in std::fs::read_dir(folder).unwrap() {
         let path = entry.unwrap().path();
@@ -181,7 +181,7 @@ const COMPILED: &str = r#"{
 }"#;
 
 #[test]
-fn a_compiled_table_lists_its_routing_candidates_best_first() {
+fn a_compiled_table_lists_its_vindexes_with_the_best_for_routing_first() {
     let keyspace = Keyspace::parse(COMPILED)
         .unwrap()
         .document

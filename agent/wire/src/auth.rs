@@ -151,7 +151,7 @@ mod tests {
 
     /// The expected value is the result of MySQL's old `PASSWORD('secret')`, without the leading `*`.
     #[test]
-    fn the_native_double_hash_matches_mysqls() {
+    fn the_mysql_native_password_hash_equals_the_one_mysql_computes() {
         let hashes = DoubleHashes::of_password(b"secret");
         let hex: String = hashes
             .native
@@ -162,7 +162,7 @@ mod tests {
     }
 
     #[test]
-    fn hashes_are_not_printed() {
+    fn password_hashes_are_hidden_in_debug_output() {
         assert_eq!(
             format!("{:?}", DoubleHashes::of_password(b"secret")),
             "DoubleHashes(..)"

@@ -242,7 +242,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn a_truncated_descriptor_is_refused(kind in 2..6_u32, fields in prop::collection::vec(0..4_u8, 0..80)) {
+        fn a_truncated_clone_protocol_descriptor_is_refused(kind in 2..6_u32, fields in prop::collection::vec(0..4_u8, 0..80)) {
             let whole = message(100, kind, &fields);
             let _ = Answer::parse(&whole);
             prop_assert!(Answer::parse(&whole[..whole.len() - 1]).is_err());

@@ -239,7 +239,7 @@ mod tests {
     }
 
     #[test]
-    fn the_algorithm_follows_from_the_agreed_capabilities() {
+    fn the_compression_algorithm_is_chosen_from_the_negotiated_capabilities() {
         let cases = [
             (Capabilities::NONE, 3, None),
             (Capabilities::COMPRESS, 0, Some(Algorithm::Zlib)),

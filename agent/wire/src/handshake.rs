@@ -339,7 +339,7 @@ mod tests {
     }
 
     #[test]
-    fn greeting_round_trip() {
+    fn the_server_greeting_is_unchanged_by_encoding_and_parsing() {
         assert_eq!(Greeting::parse(&greeting().encode()), Ok(greeting()));
     }
 
@@ -387,7 +387,7 @@ mod tests {
     }
 
     #[test]
-    fn auth_switch_round_trip() {
+    fn an_auth_switch_request_is_unchanged_by_encoding_and_parsing() {
         let nonce = greeting().nonce;
         let packet = encode_auth_switch(b"mysql_native_password", &nonce);
         let expected = AuthPacket::Switch {
@@ -418,7 +418,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn response_round_trip(
+        fn a_handshake_response_is_unchanged_by_encoding_and_parsing(
             user in text(), database in text(), auth_plugin in text(),
             auth_response in proptest::collection::vec(any::<u8>(), 0..200),
             attributes in proptest::collection::vec((text(), text()), 0..5),

@@ -196,7 +196,7 @@ mod tests {
     }
 
     #[test]
-    fn insert_succeeds_only_if_the_result_fits_in_one_packet() {
+    fn inserting_bytes_into_a_packet_succeeds_only_if_the_result_fits_in_one_packet() {
         for (length, more, fits) in [
             (0, 3, true),
             (PAYLOAD_LENGTH_MAX - 4, 3, true),
@@ -222,7 +222,7 @@ mod tests {
     }
 
     #[test]
-    fn missing_counts_the_bytes_needed_to_complete_a_packet() {
+    fn the_number_of_bytes_missing_from_an_incomplete_packet_is_computed() {
         for (buffer, expected) in [
             (&b""[..], 4),
             (b"\x02", 3),

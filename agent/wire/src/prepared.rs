@@ -167,7 +167,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn prepare_ok_round_trip() {
+    fn a_prepare_ok_packet_is_unchanged_by_encoding_and_parsing() {
         let prepared = PrepareOk {
             statement_id: 0x0102_0304,
             columns: 5,
@@ -225,7 +225,7 @@ mod tests {
     }
 
     #[test]
-    fn an_attribute_is_found_by_its_name() {
+    fn a_query_attribute_is_found_by_its_name() {
         const NAMED: Capabilities = Capabilities::QUERY_ATTRIBUTES;
         let types = b"\x03\0\0\xfd\0\x05trace\xfd\0\x04none";
         let head: &[u8] = &[3, 0b100];

@@ -221,7 +221,7 @@ mod tests {
     }
 
     #[test]
-    fn an_eof_round_trip() {
+    fn an_eof_packet_is_unchanged_by_encoding_and_parsing() {
         let eof = EofPacket {
             warnings: 3,
             status: ServerStatus::MORE_RESULTS,
@@ -234,7 +234,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn ok_round_trip(
+        fn an_ok_packet_is_unchanged_by_encoding_and_parsing(
             affected_rows: u64, last_insert_id: u64, warnings: u16,
             info in proptest::collection::vec(any::<u8>(), 0..300),
             state in proptest::collection::vec(any::<u8>(), 0..300),

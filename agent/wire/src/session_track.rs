@@ -154,7 +154,7 @@ mod tests {
     }
 
     #[test]
-    fn a_malformed_item_ends_the_list() {
+    fn parsing_of_session_tracker_items_stops_with_an_error_at_a_malformed_one() {
         let mut items = SessionChanges::new(&[0, 200, 1]);
         assert!(items.next().unwrap().is_err());
         assert!(items.next().is_none());

@@ -167,7 +167,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_rare_transaction_is_kept_among_many() {
+    fn a_rare_transaction_stays_in_the_workload_sample_among_thousands_of_common_ones() {
         let mut recorder = Recorder::new("shop");
         for number in 0..5_000 {
             recorder.add(vec![format!("SELECT {number}"); 1 + number % 3]);

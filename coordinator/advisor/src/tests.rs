@@ -133,7 +133,7 @@ fn the_customer_id_is_suggested_as_sharding_key_without_foreign_keys_or_joins() 
 }
 
 #[test]
-fn a_lookup_is_added_only_where_it_saves_more_than_it_costs() {
+fn a_lookup_vindex_is_suggested_only_where_it_saves_more_than_it_costs() {
     let search = "SELECT * FROM orders WHERE id = N";
     assert_eq!(best(&shop(), &[(1, search)]).tables["orders"], "by buyer");
     let found = best(

@@ -216,7 +216,7 @@ mod tests {
     }
 
     #[test]
-    fn blockers_in_a_cycle_and_without_a_session_are_named() {
+    fn blockers_are_identified_in_a_deadlock_and_when_they_have_no_router_session() {
         let used: [&[_]; 3] = [&[("a", 1), ("b", 1)], &[("a", 2), ("b", 2)], &[("a", 3)]];
         let found = told(&used, &[("a", 1, 2), ("b", 2, 1), ("a", 3, 7)]);
         let expected = [

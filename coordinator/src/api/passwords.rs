@@ -46,7 +46,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_password_is_used_only_in_the_term_in_which_it_was_given() {
+    fn an_external_servers_password_is_used_only_in_the_raft_term_in_which_it_was_given() {
         let asked = Follow {
             set: "main".parse().unwrap(),
             id: String::new(),

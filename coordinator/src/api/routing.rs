@@ -137,7 +137,8 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_slow_router_skips_updates_and_a_leaderless_member_sends_its_last_then_ends() {
+    async fn a_slow_router_skips_updates_and_a_leaderless_coordinator_ends_the_stream_after_its_last()
+     {
         let feed = Arc::new(RoutingFeed::default());
         publish(&feed, 1);
         let (lost, is_lost) = watch::channel(true);

@@ -176,7 +176,7 @@ mod tests {
     use crate::api::agent::tests::report;
 
     #[test]
-    fn a_new_stream_of_the_same_agent_takes_over_the_alias_and_another_host_waits() {
+    fn a_reconnecting_agent_keeps_its_tablet_alias_and_another_claimant_must_wait() {
         let streams = Streams::default();
         let start = Instant::now();
         let mine = report("zone1-100", 3306);

@@ -349,7 +349,7 @@ mod tests {
     }
 
     #[test]
-    fn the_figures_of_routers_are_summed_and_an_old_agent_is_listed() {
+    fn router_statistics_are_merged_and_an_agent_that_sends_none_is_listed_as_silent() {
         let without_router = Some(Inspection::default());
         let answers = vec![
             told(1, busy(70, None)),

@@ -92,7 +92,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_verdict_names_where_statements_fail_and_where_they_wait() {
+    fn the_summary_names_the_keyspaces_where_statements_fail_or_wait() {
         let of = |all: &[(&str, f64, u64)]| {
             let impact = |(name, failures_per_s, held): &(&str, f64, u64)| Impact {
                 load: KeyspaceLoad {

@@ -130,7 +130,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_statement_counts_for_its_tables_and_not_for_columns_or_aliases() {
+    fn table_names_are_extracted_from_a_statement_without_columns_or_aliases() {
         for (text, expected) in [
             (
                 "SELECT item FROM `order` item, b AS c JOIN shop.d ON e = f, g WHERE h IN (SELECT i FROM j)",

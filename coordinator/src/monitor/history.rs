@@ -137,7 +137,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_series_keeps_an_hour_and_its_gaps() {
+    fn a_metric_series_keeps_one_hour_of_samples_including_missing_ones() {
         let mut series = Series::default();
         (0..2 * POINTS_MAX).for_each(|_| series.push(Some(400e9)));
         assert!((series.last().unwrap() / 400e9 - 1.0).abs() < 0.005);
@@ -146,7 +146,7 @@ mod tests {
     }
 
     #[test]
-    fn a_rate_needs_two_reports_of_a_primary() {
+    fn the_transaction_rate_is_computed_only_from_two_consecutive_reports_of_a_primary() {
         let (mut history, name) = (
             History::default(),
             "main".parse::<ReplicaSetName>().unwrap(),

@@ -129,7 +129,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_silent_tablet_stays_a_target_and_a_silent_router_for_an_hour() {
+    fn a_silent_tablet_stays_a_scrape_target_and_a_silent_router_stays_one_for_an_hour() {
         let (mut state, mut targets) = (State::new("test-1".to_owned()), Targets::default());
         for (alias, host) in [("zone1-1", "db1"), ("zone1-2", "db2")] {
             let value = Tablet {

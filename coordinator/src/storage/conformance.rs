@@ -159,7 +159,7 @@ fn the_directory_of_another_member_is_refused() {
 }
 
 #[test]
-fn a_directory_of_format_1_is_converted() {
+fn a_data_directory_in_storage_format_1_is_upgraded() {
     let directory = tempfile::tempdir().unwrap();
     let mut expected = Stored::default();
     life().iter().for_each(|batch| expected.apply(batch));

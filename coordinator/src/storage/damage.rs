@@ -153,7 +153,7 @@ fn an_untouched_directory_is_loaded() {
 }
 
 #[test]
-fn flipped_bytes_are_harmless_or_refused() {
+fn flipped_bytes_in_storage_files_are_harmless_or_make_loading_fail() {
     let life = Life::new();
     for file in life.files() {
         let bytes = fs::read(life.directory.path().join("live").join(&file)).unwrap();
@@ -208,7 +208,7 @@ fn truncated_files_are_harmless_or_refused() {
 }
 
 #[test]
-fn missing_grown_and_old_files_are_harmless_or_refused() {
+fn missing_extended_or_outdated_storage_files_are_harmless_or_make_loading_fail() {
     let life = Life::new();
     let older = life.directory.path().join("older");
     for file in life.files() {

@@ -262,7 +262,7 @@ mod tests {
     }
 
     #[test]
-    fn a_transaction_with_a_truncated_table_list_may_be_a_commit_decision() {
+    fn a_transaction_with_a_truncated_table_list_is_treated_as_a_possible_xa_commit_decision() {
         for (count, expected) in [(1, false), (Transaction::TABLES_MAX, true)] {
             let tables = vec!["shop.t".to_owned(); count];
             assert_eq!(

@@ -256,7 +256,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_restore_waits_for_the_archive_only_if_its_base_backup_is_new() {
+    fn a_restore_waits_for_the_binlog_archive_only_if_its_base_backup_is_recent() {
         let backups = [("old", 1), ("new", 60)].map(|(id, minute): (&str, u64)| {
             let begin_ms = minute * MINUTE_MS;
             Backup {

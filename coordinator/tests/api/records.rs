@@ -300,7 +300,7 @@ async fn a_watch_filtered_by_kind_gets_only_records_of_that_kind() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_slow_reader_skips_to_the_newest_state() {
+async fn a_slow_watch_client_skips_to_the_newest_state() {
     /// Enough writes to overflow the buffer of recent changes and all transport buffers together.
     const WRITES: usize = 160;
     let group = Group::start().await;

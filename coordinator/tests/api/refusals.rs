@@ -165,7 +165,7 @@ async fn a_returned_refusal_stays_final_when_an_earlier_attempt_arrives_late() {
 
 /// A request id that is too long is refused whatever the state, because its outcome could not be stored.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_request_id_too_long_to_be_remembered_is_malformed() {
+async fn a_request_id_too_long_to_be_stored_is_rejected_as_an_invalid_argument() {
     let (_group, mut admin, _) = with_keyspace().await;
     for (length, code) in [(126, Code::AlreadyExists), (127, Code::InvalidArgument)] {
         let refused = create("commerce", &"x".repeat(length)).send(&mut admin);

@@ -226,7 +226,7 @@ async fn a_stopping_leader_transfers_leadership() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn followers_name_the_leader() {
+async fn a_follower_answers_requests_with_the_leaders_address() {
     let group = Group::start(3).await;
     group.write(create("a")).await;
     let leader = group.leader().await;

@@ -360,7 +360,7 @@ async fn a_lost_group_is_restored_from_a_backup() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_survivor_of_a_lost_majority_becomes_a_group_of_its_own() {
+async fn a_coordinator_that_survives_a_lost_majority_can_be_recovered_as_a_single_member_group() {
     let mut members = three().await;
     let running = members
         .command(3)

@@ -105,7 +105,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn tables_are_plain_columns() {
+    fn tables_are_printed_as_aligned_columns_without_borders() {
         let rows = [
             ["a".to_owned(), "bb".to_owned()],
             ["cccc".to_owned(), String::new()],
@@ -114,7 +114,7 @@ mod tests {
     }
 
     #[test]
-    fn lists_align_their_values() {
+    fn name_value_lists_are_printed_with_aligned_values() {
         let items = [("name", "a".to_owned()), ("primary", "b".to_owned())];
         assert_eq!(list(&items), "name     a\nprimary  b");
     }

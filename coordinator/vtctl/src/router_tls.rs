@@ -175,7 +175,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn warnings_say_what_is_unverified() {
+    fn tls_warnings_say_why_the_connection_to_a_router_is_not_verified() {
         let unknown = Obstacle::Handshake("UnknownIssuer".to_owned());
         for (obstacle, host, is_encrypted, words) in [
             (&Obstacle::NoTls, "db1", false, "neither encrypted nor"),

@@ -229,7 +229,7 @@ mod tests {
     }
 
     #[test]
-    fn an_unclosed_string_name_or_comment_is_reported_with_its_line() {
+    fn an_unclosed_string_identifier_or_comment_is_reported_with_its_line() {
         for (text, what, line) in [
             ("a;\n'b", "a string", 2),
             ("`b;", "a quoted name", 1),

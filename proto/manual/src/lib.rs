@@ -44,7 +44,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_manual_explains_every_finding() {
+    fn the_manual_explains_every_kind_of_reported_problem() {
         for id in FindingId::ALL {
             assert!(explanation(*id).ends_with('.'), "{id}");
         }

@@ -292,7 +292,7 @@ mod tests {
     }
 
     #[test]
-    fn enums_and_ports_are_checked() {
+    fn invalid_enum_values_and_ports_in_a_tablet_message_are_rejected() {
         let tablet = |kind| wire::Tablet {
             alias: "zone1-100".to_owned(),
             kind,

@@ -99,7 +99,7 @@ mod tests {
     }
 
     #[test]
-    fn an_answer_keeps_all_its_fields() {
+    fn converting_a_legacy_answer_keeps_all_its_fields() {
         let answer = LegacyAnswer {
             id: 7,
             error: Some("no".to_owned()),

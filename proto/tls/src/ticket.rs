@@ -98,7 +98,7 @@ mod tests {
     use crate::tests::Ca;
 
     #[test]
-    fn only_an_unexpired_ticket_from_a_trusted_certificate_is_accepted() {
+    fn only_an_unexpired_browser_login_token_signed_by_a_trusted_certificate_is_accepted() {
         let (ca, other, dir) = (Ca::new(), Ca::new(), tempfile::tempdir().unwrap());
         let holder = |ca: &Ca, role, seconds| {
             ca.leaf(role, "x", &[], seconds)
@@ -146,7 +146,7 @@ mod tests {
     }
 
     #[test]
-    fn a_revoked_ticket_is_refused_in_every_encoding() {
+    fn a_revoked_browser_login_token_is_refused_in_every_encoding() {
         let (ca, dir) = (Ca::new(), tempfile::tempdir().unwrap());
         let holder = |role| {
             ca.leaf(role, "x", &[], 600)

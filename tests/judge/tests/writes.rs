@@ -167,7 +167,7 @@ async fn a_large_insert_select_runs_in_batches() -> Result<()> {
 }
 
 #[tokio::test]
-async fn every_plan_of_a_write_reads_the_latest_rows() -> Result<()> {
+async fn a_write_reads_the_latest_rows_whichever_query_plan_it_uses() -> Result<()> {
     let (server, mut writer) = start().await?;
     let mut other = session(&server).await?;
     let tags: Vec<_> = (0..10).map(|it| format!("('t{it}', {it}, 0)")).collect();

@@ -89,7 +89,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_check_is_repeated_until_it_holds() {
+    async fn a_condition_is_polled_until_it_is_true() {
         let mut answers = [Ok(false), Ok(false), Ok(true)].into_iter();
         let check = async || -> anyhow::Result<bool> { answers.next().unwrap() };
         eventually("the third answer", check).await.unwrap();

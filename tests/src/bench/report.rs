@@ -160,7 +160,7 @@ mod tests {
     }
 
     #[test]
-    fn a_goal_is_met_at_its_limit_and_not_beyond() {
+    fn a_benchmark_goal_is_met_exactly_at_its_threshold_but_not_past_it() {
         let cases = [
             (200.0, Some(100.0), Goal::RatioAtLeast(2.0), Some(true)),
             (199.0, Some(100.0), Goal::RatioAtLeast(2.0), Some(false)),
@@ -187,7 +187,7 @@ mod tests {
     }
 
     #[test]
-    fn a_table_has_a_line_for_each_figure() {
+    fn the_report_table_has_a_row_for_each_benchmark_result() {
         let figures = [figure(200.0, Some(100.0), Goal::RatioAtLeast(2.0))];
         let text = table(&figures, "etcd");
         let last = text.lines().last().unwrap_or_default();

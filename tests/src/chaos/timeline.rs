@@ -69,7 +69,7 @@ mod tests {
     }
 
     #[test]
-    fn the_last_phase_ends_with_the_clients_next_response() {
+    fn the_last_phase_of_a_write_outage_ends_when_a_client_gets_its_next_response() {
         let why: Why = serde_json::from_value(json!({
             "change": {
                 "phases": [{"name": "promise", "ms": 30}, {"name": "open", "ms": 40}],

@@ -131,7 +131,7 @@ const ELSEWHERE: &[(FindingId, &str)] = &[
 ];
 
 #[test]
-fn every_finding_and_every_alert_is_caused_by_a_tested_fault() -> Done {
+fn every_kind_of_reported_problem_and_every_alert_is_covered_by_a_fault_test() -> Done {
     let has = |words: fn(&Fault) -> &str, word: &str| {
         FAULTS
             .iter()
@@ -157,7 +157,7 @@ fn every_finding_and_every_alert_is_caused_by_a_tested_fault() -> Done {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "make long SUITE=findings"]
-async fn each_fault_produces_its_findings_and_alerts() -> Done {
+async fn each_fault_produces_the_expected_problem_reports_and_alerts() -> Done {
     if env::var_os(INSIDE).is_none() {
         let mut inside = Command::new("unshare");
         inside.args([
@@ -176,7 +176,7 @@ async fn each_fault_produces_its_findings_and_alerts() -> Done {
             "--ignored",
             "--nocapture",
             "--exact",
-            "faults::each_fault_produces_its_findings_and_alerts",
+            "faults::each_fault_produces_the_expected_problem_reports_and_alerts",
         ]);
         ensure!(inside.status().await?.success(), "see above");
         return Ok(());

@@ -37,7 +37,7 @@ async fn dumps_are_imported_completely_despite_interruptions_and_the_console_wor
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "make long SUITE=follow"]
-async fn imports_pause_for_lagging_replicas_and_events_and_create_database_work()
+async fn imports_pause_for_lagging_replicas_and_support_scheduled_events_and_create_database()
 -> anyhow::Result<()> {
     on_a_cluster(async |cluster| {
         paused(cluster).await.context("a late replica")?;

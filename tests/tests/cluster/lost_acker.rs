@@ -14,7 +14,8 @@ use super::{failed_over, finish, more_writes, on_a_cluster, primary, writers, wr
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "make long SUITE=clusters"]
-async fn a_lost_acker_is_removed_so_that_a_later_failover_succeeds() -> anyhow::Result<()> {
+async fn a_dead_semi_sync_replica_is_removed_so_that_a_later_failover_succeeds()
+-> anyhow::Result<()> {
     on_a_cluster(lose_an_acker).await
 }
 
@@ -66,7 +67,7 @@ async fn lose_an_acker(cluster: &LocalCluster) -> anyhow::Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "make long SUITE=clusters"]
-async fn a_lost_host_is_removed_from_the_ackers_so_that_a_later_failover_succeeds()
+async fn a_dead_host_is_removed_from_the_semi_sync_replicas_so_that_a_later_failover_succeeds()
 -> anyhow::Result<()> {
     on_a_cluster(async |cluster| lose_a_host(cluster, false).await).await
 }
@@ -74,7 +75,8 @@ async fn a_lost_host_is_removed_from_the_ackers_so_that_a_later_failover_succeed
 /// With the replica's agent unresponsive, only the primary can ensure that its mysqld sends no more acks.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "make long SUITE=clusters"]
-async fn a_running_mysqld_whose_agent_is_unresponsive_is_locked_out() -> anyhow::Result<()> {
+async fn a_running_replica_whose_agent_is_unresponsive_is_barred_from_acknowledging_writes()
+-> anyhow::Result<()> {
     on_a_cluster(async |cluster| lose_a_host(cluster, true).await).await
 }
 

@@ -14,7 +14,7 @@ use super::{ASK_AGAIN, KEYSPACE, failed_over, on_a_cluster, primary};
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "make long SUITE=clusters"]
-async fn a_former_primarys_lost_transactions_can_be_shown_and_deleted() -> anyhow::Result<()> {
+async fn transactions_discarded_by_a_failover_can_be_shown_and_deleted() -> anyhow::Result<()> {
     on_a_cluster(lose_and_look).await
 }
 

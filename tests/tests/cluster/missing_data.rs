@@ -14,7 +14,7 @@ use super::{failed_over, finish, more_writes, on_a_cluster, primary, writers};
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "make long SUITE=clusters"]
-async fn a_tablet_with_missing_data_waits_until_it_returns_or_an_operator_gives_it_up()
+async fn a_tablet_with_missing_data_waits_until_the_data_is_back_or_an_operator_accepts_the_loss()
 -> anyhow::Result<()> {
     on_a_cluster(miss_data).await
 }

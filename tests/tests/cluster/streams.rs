@@ -123,7 +123,8 @@ pub async fn refusals(cluster: &LocalCluster) -> anyhow::Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "make long SUITE=streams"]
-async fn clients_get_each_write_once_through_failovers_and_a_purge() -> anyhow::Result<()> {
+async fn binlog_stream_clients_get_each_write_once_across_failovers_and_a_binlog_purge()
+-> anyhow::Result<()> {
     on_a_cluster(async |cluster| {
         back_up(cluster).await?;
         let mut live = follow(cluster).await?;
@@ -218,7 +219,7 @@ async fn debezium_takes_its_snapshot_and_follows_through_a_failover() -> anyhow:
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "make long SUITE=streams"]
-async fn debezium_reads_a_sharded_keyspace_through_moves() -> anyhow::Result<()> {
+async fn debezium_keeps_streaming_a_keyspace_while_it_is_sharded_and_moved() -> anyhow::Result<()> {
     on_a_cluster(async |cluster| {
         let login = user(cluster, "cdc", &format!("read,stream:{KEYSPACE}")).await?;
         let before = writers(cluster).await?.finish().await;

@@ -212,7 +212,7 @@ async fn a_running_keyspace_is_sharded_and_can_be_switched_back() -> anyhow::Res
 /// Workflows shard and then reshard the keyspace; restores must work for times before and after that.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "make long SUITE=workflows"]
-async fn resharding_and_its_history_are_restored() -> anyhow::Result<()> {
+async fn a_keyspace_can_be_restored_to_times_before_and_after_resharding() -> anyhow::Result<()> {
     on_a_cluster(async |cluster| {
         let shop = Shop::open(cluster, load::LARGE).await?;
         back_up(cluster).await?;

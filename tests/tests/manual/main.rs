@@ -274,7 +274,7 @@ fn the_releases_page_lists_the_current_version() -> anyhow::Result<()> {
 
 /// The web console truncates explanations of findings that are longer than this test allows.
 #[test]
-fn every_finding_is_explained_in_a_few_lines() {
+fn the_manual_explains_every_kind_of_reported_problem_in_at_most_400_bytes() {
     for id in FindingId::ALL {
         assert!(
             vt_manual::explanation(*id).len() <= 400,
@@ -354,7 +354,7 @@ fn relative_links_in_the_manual_resolve() -> anyhow::Result<()> {
 }
 
 #[test]
-fn pages_that_the_code_names_exist() -> anyhow::Result<()> {
+fn manual_pages_referenced_in_the_code_exist() -> anyhow::Result<()> {
     let contents = root().join("docs/README.md");
     for folder in [
         "agent",

@@ -209,7 +209,7 @@ mod tests {
     }
 
     #[test]
-    fn a_cycle_is_reported_once_with_files_and_lines() {
+    fn an_import_cycle_is_reported_once_with_files_and_lines() {
         let texts = [
             ("src/lib.rs", "mod a; mod b; mod c; pub use c::C;"),
             ("src/a.rs", "mod inner;"),
@@ -227,7 +227,7 @@ mod tests {
     }
 
     #[test]
-    fn an_item_in_the_root_file_can_close_a_cycle() {
+    fn an_import_cycle_through_an_item_in_the_crate_root_is_detected() {
         let texts = [
             ("src/lib.rs", "mod a; pub struct Root(a::A);"),
             ("src/a.rs", "use super::Root;"),
@@ -236,7 +236,7 @@ mod tests {
     }
 
     #[test]
-    fn reexports_and_test_modules_close_no_cycle() {
+    fn reexports_and_test_modules_do_not_count_towards_import_cycles() {
         let texts = [
             ("src/lib.rs", "mod a; mod b; pub use a::A; struct Root;"),
             ("src/a.rs", "use crate::{Root, b};"),
@@ -247,7 +247,7 @@ mod tests {
     }
 
     #[test]
-    fn a_cycle_inside_a_folder_belongs_to_that_folder() {
+    fn an_import_cycle_between_submodules_is_reported_for_their_folder() {
         let texts = [
             ("src/lib.rs", "mod a;"),
             ("src/a.rs", "mod x; mod y;"),
@@ -259,7 +259,7 @@ mod tests {
     }
 
     #[test]
-    fn small_cycles_that_share_a_module_count_as_one_large_cycle() {
+    fn import_cycles_that_share_a_module_count_as_one_cycle() {
         let edges = |pairs: &str| -> Vec<Edge> {
             let edge = |pair: &str| Edge {
                 from: pair[..1].to_owned(),
@@ -276,7 +276,7 @@ mod tests {
     }
 
     #[test]
-    fn a_missing_file_is_an_error() {
+    fn a_declared_module_without_a_source_file_is_an_error() {
         let read = |path: &str| (path == "src/lib.rs").then(|| "mod a;".to_owned());
         assert_eq!(load("src", read).err().unwrap(), "src/a.rs");
     }

@@ -57,7 +57,7 @@ mod tests {
     use crate::tokens::production_tokens;
 
     #[test]
-    fn a_block_belongs_to_the_type_after_its_generics_and_trait() {
+    fn an_impl_block_is_attributed_to_its_type_and_not_to_its_generics_or_trait() {
         for text in [
             "impl<'a, F: Fn() -> A> Big<'a, F> where F: B { fn f(g: fn()) { fn inner() {} } }",
             "impl From<A> for a::Big { fn from(a: impl B) -> impl C { } }",

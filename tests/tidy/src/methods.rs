@@ -59,7 +59,7 @@ mod tests {
     }
 
     #[test]
-    fn a_type_may_have_100_methods() {
+    fn a_type_with_more_than_100_methods_is_reported() {
         let block = |methods| format!("impl Big {{ {} }}", "fn f() {}".repeat(methods));
         assert!(check(1, &block(100)).is_empty());
         let found = check(1, &block(101));
@@ -67,7 +67,7 @@ mod tests {
     }
 
     #[test]
-    fn a_type_may_have_methods_in_12_files() {
+    fn a_type_with_methods_in_more_than_12_files_is_reported() {
         assert!(check(12, "impl Big { fn f() {} }").is_empty());
         assert_eq!(check(13, "impl Big { fn f() {} }").len(), 1);
     }

@@ -180,7 +180,7 @@ mod tests {
     }
 
     #[test]
-    fn inline_paths_are_seen() {
+    fn qualified_paths_outside_use_statements_count_as_imports() {
         let text = "fn f(x: super::X) {\n m!($crate::y::g::<crate::z::Z>());\n}";
         assert_eq!(imports(text), ["1 a::X", "2 y::g", "2 z::Z"]);
     }
@@ -192,7 +192,7 @@ mod tests {
     }
 
     #[test]
-    fn comments_and_literals_are_ignored() {
+    fn paths_in_comments_and_literals_do_not_count_as_imports() {
         for text in [
             "/// crate::x",
             "/* /* nested */ crate::x */",
@@ -210,7 +210,7 @@ mod tests {
     }
 
     #[test]
-    fn test_code_is_ignored() {
+    fn imports_in_test_only_code_are_ignored() {
         for text in [
             "#[cfg(test)] use crate::{x, z};",
             "#[cfg(test)] mod tests { fn f() {} use crate::x; }",

@@ -26,7 +26,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn one_cluster_or_server_over_the_limit_is_refused() {
+    fn a_test_run_that_starts_too_many_clusters_or_mysql_servers_is_rejected() {
         let full = "Cluster\n".repeat(CLUSTERS_MAX) + &"Server\n".repeat(SERVERS_MAX);
         assert!(check(&full).is_ok());
         assert!(check(&format!("{full}Cluster\n")).is_err());

@@ -80,7 +80,7 @@ mod tests {
     }
 
     #[test]
-    fn only_the_kit_crate_may_initialise_a_server() {
+    fn only_the_test_support_crate_may_initialise_a_mysql_data_directory() {
         let text = r#"command.arg("--initialize-insecure");"#;
         assert_eq!(count("tests/kit/src/mysqld.rs", text), 0);
         assert_eq!(count("agent/tests/new.rs", text), 1);

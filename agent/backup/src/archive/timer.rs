@@ -97,25 +97,25 @@ mod tests {
     }
 
     #[test]
-    fn an_idle_replica_set_stores_an_object_a_minute() {
+    fn an_idle_binlog_archiver_slows_down_to_one_upload_per_minute() {
         let seals = seals(&[], u64::MAX, 201_000);
         let seconds = [0, 5, 10, 20, 40, 80, 140, 200];
         assert_eq!(seals, seconds.map(|it: u64| it * 1000));
     }
 
     #[test]
-    fn a_write_waits_a_second_at_most() {
+    fn a_write_is_archived_within_one_second() {
         let seals = seals(&[100_200, 100_400], u64::MAX, 102_000);
         assert_eq!(seals[5..], [80_000, 100_200, 101_200]);
     }
 
     #[test]
-    fn the_last_probes_are_sealed_two_seconds_after_probes_stop() {
+    fn the_last_health_check_writes_are_archived_two_seconds_after_they_stop() {
         assert_eq!(seals(&[], 90_100, 200_000)[5..], [80_000, 92_000]);
     }
 
     #[test]
-    fn a_transaction_is_a_probe_only_if_it_changes_nothing_but_the_probe_table() {
+    fn a_transaction_counts_as_a_health_check_only_if_it_changes_just_the_probe_table() {
         for (tables, statement, expected) in [
             (vec![PROBE_TABLE], "", true),
             (vec![PROBE_TABLE, "shop.orders"], "", false),

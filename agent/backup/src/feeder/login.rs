@@ -229,7 +229,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn only_the_generated_password_can_log_in() {
+    async fn login_succeeds_only_with_the_generated_password() {
         let login = ReplicaLogin::open("8.4.2").await.unwrap();
         let (port, password) = (login.port, login.password.clone());
         tokio::spawn(login.admit());

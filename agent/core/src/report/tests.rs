@@ -111,7 +111,7 @@ fn an_io_thread_that_the_source_refuses_is_not_reported_as_running() {
 
 /// A primary that always appeared to be starting would never be replaced.
 #[test]
-fn a_primary_without_data_is_not_reported_as_starting() {
+fn a_primary_without_a_data_directory_is_not_reported_as_starting() {
     let mut observed = Observed {
         boot_id: String::new(),
         process: Process::Absent,

@@ -295,7 +295,7 @@ mod tests {
     }
 
     #[test]
-    fn unique_keys_are_found_with_their_prefixes() {
+    fn unique_indexes_in_ddl_are_parsed_with_their_column_prefix_lengths() {
         let changes = read(
             "ALTER TABLE t ADD CONSTRAINT u UNIQUE (A, b(7) DESC), ADD UNIQUE KEY ((a + 1)), ADD KEY (c), MODIFY d INT UNIQUE, AUTO_INCREMENT = 50",
         );
@@ -328,7 +328,7 @@ mod tests {
     }
 
     #[test]
-    fn a_table_that_is_created_from_values_has_a_query() {
+    fn create_table_with_values_rows_is_detected_as_containing_a_query() {
         assert!(read("CREATE TABLE t (id INT) VALUES ROW(1)").has_query);
         let partitioned =
             "CREATE TABLE t (id INT) PARTITION BY LIST (id) (PARTITION p VALUES IN (1))";

@@ -453,7 +453,7 @@ mod tests {
     }
 
     #[test]
-    fn ddl_that_keeps_every_key_is_accepted() {
+    fn ddl_that_leaves_vindex_columns_intact_is_accepted() {
         for sql in [
             "ALTER TABLE member MODIFY id BIGINT NOT NULL AUTO_INCREMENT",
             "ALTER TABLE member CHANGE COLUMN mail Mail VARCHAR(99) CHARACTER SET utf8mb4 COLLATE utf8mb4_bin",

@@ -129,7 +129,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn functions_that_use_tables_or_the_session_are_unusable_and_so_are_their_callers() {
+    fn stored_functions_that_use_tables_or_session_state_are_unusable_as_are_their_callers() {
         let all = [
             ("Net", Some("RETURN (ROUND(x / 1.19, 2))")),
             (

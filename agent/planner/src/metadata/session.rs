@@ -113,7 +113,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn calls_become_values_and_columns_keep_their_names() {
+    fn session_function_calls_are_replaced_by_values_and_columns_keep_their_names() {
         for (sql, expected) in [
             (
                 "SELECT 0 + row_count(), a",

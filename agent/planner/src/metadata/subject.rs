@@ -366,7 +366,7 @@ mod tests {
     }
 
     #[test]
-    fn a_query_is_open_unless_every_union_branch_is_limited_to_schemas() {
+    fn a_query_counts_as_limited_to_certain_schemas_only_if_every_union_branch_is() {
         let far = "tables WHERE table_schema = 'far'";
         for (from, is_open, may_be_partial) in [
             ("schemata", true, true),

@@ -89,7 +89,7 @@ fn describe(sql: &str) -> String {
 }
 
 #[test]
-fn faults_that_the_differential_test_found_stay_fixed() {
+fn statements_that_once_differed_from_unsharded_mysql_keep_their_corrected_plans() {
     check_cases("sharding-differences.case", describe);
 }
 
@@ -138,7 +138,7 @@ fn show(plan: &Plan) -> String {
 }
 
 #[test]
-fn a_template_gives_the_right_plan_for_other_literal_values() {
+fn a_cached_plan_is_correct_for_the_same_statement_with_other_literals() {
     let shop = shop();
     let (options, modes) = (LexOptions::default(), Modes::default());
     let plan = |sql: &str| match route(sql.as_bytes(), &options, modes, &shop, &Answers::default())
@@ -217,7 +217,7 @@ fn statements_are_routed_to_the_shards_of_their_rows() {
 }
 
 #[test]
-fn a_scatter_can_be_forbidden() {
+fn statements_that_need_all_shards_are_refused_when_scatter_is_disabled() {
     let mut shop = shop();
     shop.may_scatter = false;
     for (sql, scatters) in [

@@ -99,7 +99,7 @@ mod tests {
     }
 
     #[test]
-    fn each_assignment_to_session_track_system_variables_is_extended() {
+    fn setting_session_track_system_variables_keeps_the_variables_that_the_router_needs() {
         let sql = "SET @a = 1, session_track_system_variables = CONCAT('a', 'b'), @b = 2; \
             SET @@session .session_track_system_variables = DEFAULT";
         let kept = kept(sql).unwrap();
@@ -113,7 +113,7 @@ mod tests {
     }
 
     #[test]
-    fn a_set_that_changes_the_collation_implicitly_is_made_to_report_it() {
+    fn set_names_and_set_charset_are_rewritten_so_that_the_server_reports_the_collation() {
         let with = |sql: &str| sql.replace('^', " @@SESSION.collation_connection=DEFAULT,");
         for sql in [
             "SET^ NAMES utf8mb4 COLLATE utf8mb4_bin",

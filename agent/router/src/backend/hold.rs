@@ -129,7 +129,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn held_count_and_bytes_are_limited_and_released_on_drop() {
+    async fn buffered_statements_are_limited_in_count_and_bytes_and_free_their_quota_on_drop() {
         let limits = HoldLimits {
             statements: 2,
             bytes: 100,

@@ -328,7 +328,7 @@ mod tests {
     }
 
     #[test]
-    fn only_an_open_xa_transaction_is_lost_with_its_connection() {
+    fn losing_a_connection_loses_an_xa_transaction_only_if_it_is_not_yet_prepared() {
         let steps = [Traits::XA, Traits::XA_PREPARED, Traits::XA_OVER];
         for (count, is_bound, is_pinned) in [(1, true, true), (2, false, true), (3, false, false)] {
             let list = Arc::new(Processlist::default());

@@ -387,7 +387,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_refusal_names_the_statement_and_an_alternative() {
+    fn the_error_for_an_unsupported_statement_names_it_and_suggests_an_alternative() {
         let lex = LexOptions::default();
         for (sql, expected) in [
             ("/* why */ signal sqlstate '45000'", "this SIGNAL statement"),

@@ -120,7 +120,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn targets_lists_the_keyspaces_of_lookup_tables_and_sequences() {
+    fn a_vschemas_dependencies_include_the_keyspaces_of_its_lookup_tables_and_sequences() {
         let unsharded = |name: &str| {
             Arc::new(KeyspaceRoute {
                 name: name.parse().unwrap(),

@@ -97,7 +97,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_network_contains_only_its_addresses() {
+    fn a_cidr_range_matches_only_the_ip_addresses_inside_it() {
         for (network, address, expected) in [
             ("10.0.0.5", "10.0.0.5", true),
             ("10.0.0.5", "10.0.0.6", false),

@@ -109,7 +109,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn connections_to_loopback_or_the_own_address_stay_on_the_host() {
+    fn connections_to_loopback_or_the_hosts_own_address_count_as_local() {
         for (own, peer, stays) in [
             ("127.0.0.1", "127.0.0.1", true),
             ("127.0.0.1", "127.0.0.2", true),

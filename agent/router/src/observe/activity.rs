@@ -246,7 +246,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_window_spans_one_to_two_periods_however_often_it_is_polled() {
+    fn the_load_statistics_window_spans_one_to_two_periods_however_often_it_is_polled() {
         let start = Instant::now();
         let mut window = Window::<u64>::new(start);
         for second in 1..=35 {
@@ -256,7 +256,7 @@ mod tests {
     }
 
     #[test]
-    fn statements_that_did_not_run_lately_are_left_out() {
+    fn the_activity_report_omits_statements_that_did_not_run_recently() {
         let kind = |text: &str, count, ms| {
             let name = Name {
                 user: "shop".to_owned(),

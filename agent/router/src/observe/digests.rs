@@ -420,7 +420,7 @@ mod tests {
     }
 
     #[test]
-    fn costs_add_up_over_threads_and_the_latest_advice_stays() {
+    fn statement_costs_are_summed_over_threads_and_the_latest_tuning_advice_is_kept() {
         let digests = Digests::default();
         let (one, other) = (digests.join(), digests.join());
         for (thread, taken) in [
@@ -442,7 +442,7 @@ mod tests {
     }
 
     #[test]
-    fn advice_is_truncated_and_the_difference_of_two_samples_omits_earlier_costs() {
+    fn tuning_advice_is_truncated_and_statistics_for_an_interval_omit_earlier_costs() {
         let mut figures = Figures::default();
         let long = "€".repeat(ADVICE_LENGTH_MAX);
         figures.record_cost(cost(8, 5, Some(long.as_str())));

@@ -193,7 +193,7 @@ mod tests {
     }
 
     #[test]
-    fn holder_returns_the_one_router_with_the_session_or_an_error() {
+    fn a_session_lookup_returns_the_one_router_that_has_the_session_or_an_error() {
         use SessionFate::{Denied, Found, Unknown};
         let answers = |fates: &[SessionFate], silent: &[&str]| AgentAnswers {
             answers: fates

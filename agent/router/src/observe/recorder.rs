@@ -191,7 +191,7 @@ mod tests {
     }
 
     #[test]
-    fn a_recorder_gets_only_its_keyspace_and_user() {
+    fn a_workload_recording_captures_only_statements_of_its_keyspace_and_user() {
         let all = Arc::new(Recorders::default());
         let own = all.start(1, "shop", Some("ann")).unwrap();
         let every = all.start(2, "shop", None).unwrap();
@@ -206,7 +206,7 @@ mod tests {
     }
 
     #[test]
-    fn recorder_limits_leave_room_for_other_users_and_administrators() {
+    fn one_user_cannot_take_the_recording_slots_of_other_users_and_administrators() {
         let all = Arc::new(Recorders::default());
         let (mut held, mut sessions) = (Vec::new(), 0..);
         let users = [Some("a"), Some("b"), Some("c"), Some("d"), None];

@@ -379,7 +379,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_waiter_is_served_before_a_newcomer() {
+    async fn a_queued_request_gets_a_pool_slot_before_a_new_request() {
         let limit = Limit::new(1, Gauge::default());
         assert!(limit.may_pass());
         let slot = limit.reserve().unwrap();
@@ -396,7 +396,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_dropped_waiter_passes_its_turn_to_the_next() {
+    async fn a_cancelled_request_passes_its_pool_slot_to_the_next_in_the_queue() {
         let limit = Limit::new(1, Gauge::default());
         let slot = limit.reserve().unwrap();
         let (told, gone, mut last) = (limit.wait(false), limit.wait(false), limit.wait(false));
@@ -409,7 +409,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_waiter_that_queues_again_in_front_is_served_first() {
+    async fn a_request_requeued_at_the_front_gets_a_pool_slot_first() {
         let limit = Limit::new(1, Gauge::default());
         let slot = limit.reserve().unwrap();
         let later = limit.wait(false);

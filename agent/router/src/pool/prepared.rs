@@ -222,7 +222,7 @@ mod tests {
     }
 
     #[test]
-    fn the_same_sql_schema_and_settings_get_the_same_number() {
+    fn prepared_statements_with_the_same_sql_schema_and_settings_share_one_id() {
         let mut contents = Contents::default();
         let first = contents.name(content("a", "shop"));
         assert!(!first.is_shared);

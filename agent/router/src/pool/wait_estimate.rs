@@ -45,7 +45,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_expected_wait_follows_the_average_time_between_turns() {
+    fn the_estimated_pool_wait_follows_the_average_time_between_served_requests() {
         let start = Instant::now();
         let at = |ms| start + Duration::from_millis(ms);
         let mut estimate = WaitEstimate::default();

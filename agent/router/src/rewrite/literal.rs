@@ -83,7 +83,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn literals_keep_their_values() {
+    fn values_are_written_as_correctly_escaped_sql_literals() {
         let mut writer = Writer {
             options: LexOptions::default(),
             charset: "gbk",

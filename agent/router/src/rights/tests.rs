@@ -211,7 +211,7 @@ fn users_may_run_only_the_statements_that_their_rights_allow() {
 }
 
 #[test]
-fn only_identifiers_match_the_restricted_tables_of_information_schema() {
+fn restricted_information_schema_tables_are_matched_in_identifiers_but_not_in_strings() {
     let reader = user(&[("shop", "read")]);
     let own =
         "SELECT @@innodb_page_size FROM information_schema.tables WHERE table_name = 'processlog'";
@@ -223,7 +223,7 @@ fn only_identifiers_match_the_restricted_tables_of_information_schema() {
 }
 
 #[test]
-fn global_grants_apply_to_every_keyspace_and_no_grants_to_none() {
+fn global_grants_apply_to_every_keyspace_and_a_user_without_grants_has_no_access() {
     let everywhere = user(&[("*", "read"), ("stock", "ddl")]);
     let admin = user(&[("*", "admin")]);
     let nobody = user(&[]);

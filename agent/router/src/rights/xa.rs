@@ -164,7 +164,7 @@ mod tests {
     }
 
     #[test]
-    fn every_spelling_of_an_xid_has_the_same_key() {
+    fn every_spelling_of_an_xid_parses_to_the_same_value() {
         let wanted = Key::of_row([b"16", b"1", b"1", b"ab"]);
         assert!(wanted.is_some());
         assert_eq!(Key::of_row([b"16", b"1", b"1", b"0x6162"]), wanted);
@@ -218,7 +218,7 @@ mod tests {
     }
 
     #[test]
-    fn an_owner_row_parses_as_a_commit_decision_without_participants() {
+    fn the_row_recording_an_xa_transactions_user_parses_as_a_decision_without_participants() {
         use vt_proto::atomic_commit::{CommitId, participants};
         let row = row("ann,main", "main", 7);
         assert!(CommitId::parse(row.id.as_bytes()).is_some());

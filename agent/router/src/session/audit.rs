@@ -374,7 +374,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn is_ordinary_is_false_for_any_text_that_may_contain_ddl() {
+    fn sql_that_may_contain_ddl_is_never_classified_as_an_ordinary_statement() {
         for (sql, may_have_several, expected) in [
             (" select 1; ", true, true),
             ("BEGIN", true, true),

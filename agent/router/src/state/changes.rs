@@ -138,7 +138,7 @@ mod tests {
     }
 
     #[test]
-    fn the_last_set_of_character_set_and_collation_wins() {
+    fn the_later_of_a_character_set_and_a_collation_assignment_takes_effect() {
         const CHARACTER_SET: (&str, &str) = ("character_set_connection", "latin1");
         const COLLATION: (&str, &str) = ("collation_connection", "utf8mb4_bin");
         let list = Arc::new(Processlist::default());

@@ -117,7 +117,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_call_that_runs_exactly_once_is_counted() {
+    fn get_lock_and_release_lock_are_tracked_only_if_the_call_runs_exactly_once() {
         let get = Some(LockChange::Get(b"a".to_vec()));
         let release = Some(LockChange::Release(b"a".to_vec()));
         for (sql, expected) in [

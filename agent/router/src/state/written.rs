@@ -60,7 +60,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn with_returns_the_union_of_two_gtid_sets() {
+    fn merging_two_gtid_sets_returns_their_union() {
         let server = "b96f0e88-e690-11f1-8ddc-02fc00000001";
         let of = |numbers: &str| Written::parse(format!("{server}:{numbers}").as_bytes()).unwrap();
         assert_eq!(of("9").with(&of("1-7")), of("1-7:9"));
@@ -70,7 +70,7 @@ mod tests {
     }
 
     #[test]
-    fn last_returns_only_a_single_gtid() {
+    fn the_last_written_gtid_is_known_only_if_the_gtid_set_has_exactly_one() {
         for (text, expected) in [
             (&b"a-b:7"[..], Some(("a-b", 7))),
             (b"a-b:tag:7", Some(("a-b:tag", 7))),

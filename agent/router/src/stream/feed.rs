@@ -390,7 +390,7 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn a_source_may_change_unless_the_client_has_half_a_transaction() {
+    fn a_stream_may_switch_servers_unless_the_client_has_received_part_of_a_transaction() {
         let (mut feed, user, short) = (feed(), user("*"), transaction(1, "shop", 10));
         take(&mut feed, &short[..3], &user).unwrap();
         assert!(feed.ready.is_empty() && feed.change_source() && feed.have.is_empty());

@@ -330,7 +330,7 @@ mod tests {
     }
 
     #[test]
-    fn a_branch_that_is_unknown_or_too_large_is_read_again() {
+    fn an_xa_transaction_that_is_not_buffered_at_its_commit_is_read_from_the_binlog_again() {
         let log = [
             branch(7, "large", KEPT_BYTES_MAX, false),
             with_gtid(8, vec![xa("COMMIT", "earlier")]),

@@ -149,7 +149,7 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn a_stream_of_one_replica_set_ends_where_it_crosses_a_move() {
+    fn a_stream_of_one_replica_set_ends_at_the_cutover_of_a_data_move() {
         for (set, start, have, ends) in [
             ("a", "A:1", "A:1-9", false),
             ("a", "A:1", "A:1-10", true),
@@ -169,7 +169,7 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn a_router_that_has_missed_a_move_ends_the_stream_at_the_old_copy() {
+    fn a_router_unaware_of_a_data_move_ends_the_stream_from_the_former_replica_set() {
         let back = |opened_at| Handover {
             from: "b".parse().unwrap(),
             to: "a".parse().unwrap(),

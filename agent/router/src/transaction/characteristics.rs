@@ -118,7 +118,7 @@ mod tests {
     }
 
     #[test]
-    fn a_participant_ignores_variables_that_changed_after_the_start() {
+    fn a_shard_joining_a_transaction_uses_the_isolation_and_access_mode_from_its_start() {
         let mut known = Characteristics::default();
         known.follow_session(&Rc::default());
         assert_eq!(joining(&known, &Settings::new()), "");

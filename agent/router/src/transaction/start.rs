@@ -267,7 +267,7 @@ mod tests {
     }
 
     #[test]
-    fn a_transaction_starts_elsewhere_with_its_snapshot_and_savepoints() {
+    fn a_transaction_extended_to_another_server_repeats_its_snapshot_option_and_savepoints() {
         let mut start = Start::default();
         for sql in [
             "START TRANSACTION /*!40100 WITH CONSISTENT SNAPSHOT */",
@@ -293,7 +293,7 @@ mod tests {
     }
 
     #[test]
-    fn savepoints_are_bounded() {
+    fn the_number_of_remembered_savepoints_is_limited() {
         let mut start = Start::default();
         let kept = (0..=SAVEPOINTS_MAX).map(|it| follow(&mut start, &format!("SAVEPOINT s{it}")));
         assert_eq!(kept.filter(|it| *it).count(), SAVEPOINTS_MAX);

@@ -69,7 +69,7 @@ async fn ask_early(router: &TestRouter, name: &str) -> JoinHandle<Result<Option<
 
 /// The user's rights change while a statement waits. The agent may never create an account for the old rights.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_waiting_statement_logs_in_with_the_newest_rights() {
+async fn a_waiting_statement_runs_with_its_users_newest_rights() {
     let (server, router) = start().await;
     router.keep(&[KeptUser::new("clerk", &[("shop", "read,write")])]);
     let asking = ask_early(&router, "clerk").await;
@@ -80,7 +80,7 @@ async fn a_waiting_statement_logs_in_with_the_newest_rights() {
 
 /// Accounts are locked after a restore, and when a user was dropped and is created again.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_statement_waits_for_its_account_to_be_unlocked() {
+async fn a_statement_waits_until_its_users_mysql_account_is_unlocked() {
     let (server, router) = start().await;
     router.keep(&[KeptUser::new("clerk", &[("shop", "read,write")])]);
     make_account(&server, &router, "clerk").await;

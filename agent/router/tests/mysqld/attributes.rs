@@ -37,7 +37,7 @@ async fn ask_for_attributes(server: &Mysqld) -> (TestRouter, RawClient) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn attributes_reach_the_server() {
+async fn query_attributes_reach_the_server() {
     let server = Mysqld::start().await;
     let (_router, mut client) = ask_for_attributes(&server).await;
     for trace in ["a", "00-b7ad6b7169203331-01"] {

@@ -60,7 +60,7 @@ async fn run(session: &mut Conn, statements: &[&str]) {
 }
 
 #[tokio::test]
-async fn a_transaction_follows_its_session_into_another_keyspace() {
+async fn a_transaction_continues_after_use_of_another_keyspace_on_the_same_replica_set() {
     let server = server().await;
     let router = TestRouter::start(&server, |_| {});
     let endpoint = server.endpoint();
@@ -108,7 +108,7 @@ async fn a_transaction_follows_its_session_into_another_keyspace() {
 }
 
 #[tokio::test]
-async fn a_transaction_stays_in_its_replica_set() {
+async fn a_transaction_refuses_writes_to_a_keyspace_on_another_replica_set() {
     let (server, other) = (server().await, server().await);
     let router = TestRouter::start(&server, |_| {});
     let two_sets = |revision, state| {
@@ -142,7 +142,7 @@ async fn a_transaction_stays_in_its_replica_set() {
 
 /// Switching to a prepared statement's schema and back makes the server forget that statement's row count.
 #[tokio::test]
-async fn a_lost_row_count_gives_an_error_instead_of_a_wrong_number() {
+async fn row_count_returns_an_error_when_the_server_no_longer_has_the_value() {
     const DIAGNOSTICS_LOST: u16 = 9009;
     const COUNT: &str = "SELECT ROW_COUNT()";
     let server = server().await;

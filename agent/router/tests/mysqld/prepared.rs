@@ -246,7 +246,7 @@ async fn preparing_a_statement_again_waits_for_locks_without_a_short_timeout() {
 }
 
 #[tokio::test]
-async fn a_blocked_prepare_can_be_interrupted_and_keeps_its_transaction() {
+async fn a_blocked_prepare_can_be_interrupted_without_ending_the_transaction() {
     const INTERRUPTED: u16 = 1317;
     const LOCK_WAIT: u16 = 1205;
     const TOO_LONG: u16 = 3024;

@@ -412,7 +412,7 @@ async fn the_session_list_shows_which_sessions_hold_a_connection() {
 
 /// The client neither reads its long response nor disconnects.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_client_that_does_not_read_releases_its_server_connection() {
+async fn a_client_that_stops_reading_has_its_server_connection_released() {
     let server = Mysqld::start().await;
     let router = TestRouter::start(&server, |config| {
         config.threads = 1;

@@ -169,7 +169,7 @@ fn long_data(client: &mut RawClient, capabilities: Capabilities) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn misbehaving_clients_harm_nobody_else() {
+async fn misbehaving_clients_do_not_disrupt_other_sessions() {
     let server = Mysqld::start().await;
     let router = TestRouter::start(&server, |config| {
         config.packet_length_max = 1 << 20;
@@ -282,7 +282,7 @@ async fn required_tls_is_enforced_and_the_audit_log_is_written() {
 
 /// While multi-statement queries are enabled, the session uses a different server connection.
 #[tokio::test(flavor = "multi_thread")]
-async fn last_insert_id_follows_a_session_across_two_connections() {
+async fn last_insert_id_is_preserved_when_a_session_switches_server_connections() {
     const SEVERAL_ON: &[u8] = &[0, 0];
     const SEVERAL_OFF: &[u8] = &[1, 0];
     const DIAGNOSTICS_LOST: u16 = 9009;

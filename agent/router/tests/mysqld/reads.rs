@@ -519,7 +519,7 @@ async fn row_counts_come_from_the_server_that_ran_the_last_statement() {
 }
 
 #[tokio::test]
-async fn a_split_session_keeps_its_last_insert_id_and_row_counts() {
+async fn a_session_with_read_write_splitting_keeps_its_last_insert_id_and_row_counts() {
     let pair = Pair::start().await;
     let router = pair.router(Duration::from_millis(50));
     let mut app = connect(&router, "shop@split").await;

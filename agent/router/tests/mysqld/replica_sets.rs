@@ -21,7 +21,7 @@ async fn connect(router: &TestRouter, database: &str) -> Conn {
 }
 
 #[tokio::test]
-async fn tools_work_on_every_replica_set() {
+async fn dumps_named_locks_and_information_schema_work_with_keyspaces_on_several_replica_sets() {
     let (first, second) = tokio::join!(Mysqld::start(), Mysqld::start());
     let router = TestRouter::start(&first, |_| {});
     router.spread(&[&first, &second], 4).await;

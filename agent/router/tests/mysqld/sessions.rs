@@ -275,7 +275,7 @@ async fn a_statement_that_would_time_out_in_the_pool_queue_is_refused_at_once() 
 }
 
 #[tokio::test]
-async fn warnings_and_counts_belong_to_their_session() {
+async fn each_session_sees_only_its_own_warnings_and_row_counts() {
     let server = Mysqld::start().await;
     let router = TestRouter::start(&server, |config| config.pool.connections = 2);
     let (mut app, mut other) = (router.connect().await, router.connect().await);
@@ -336,7 +336,7 @@ async fn asking_for_diagnostics_of_a_lost_connection_is_an_error() {
 
 /// A ROLLBACK after the error succeeds. The next statement then reports the lost session state.
 #[tokio::test]
-async fn rollback_of_a_lost_transaction_succeeds() {
+async fn rollback_succeeds_after_a_transactions_server_connection_was_lost() {
     const TRANSACTION_LOST: u16 = 9002;
     const SESSION_STATE_LOST: u16 = 9003;
     let server = Mysqld::start().await;
@@ -380,7 +380,7 @@ async fn autocommit_stays_off_for_a_client_that_does_not_track_it() {
 
 /// The router itself answers a plain ROLLBACK of a lost transaction. A server must run CHAIN and further statements.
 #[tokio::test]
-async fn chain_and_further_statements_run_after_rollback_of_a_lost_transaction() {
+async fn rollback_and_chain_and_following_statements_run_after_the_server_connection_was_lost() {
     const TRANSACTION_LOST: u16 = 9002;
     const SESSION_STATE_LOST: u16 = 9003;
     const INSERT: &str = "INSERT INTO product (name) VALUES ('chair')";

@@ -159,7 +159,7 @@ async fn values_pass_through_a_sharded_keyspace_unchanged() {
 }
 
 #[tokio::test]
-async fn a_commit_checks_every_participant_first() {
+async fn a_multi_shard_commit_checks_every_participant_before_committing_any() {
     let mut bed = Testbed::start().await;
     commits::keep_no_half_that_can_be_avoided(&mut bed).await;
     commits::say_what_became_of_the_others(&mut bed).await;

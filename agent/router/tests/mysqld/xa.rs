@@ -56,7 +56,7 @@ async fn xa_statements_wait_for_the_new_primary_instead_of_using_the_old_one() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_xid_that_the_router_cannot_read_ends_no_transaction() {
+async fn an_xa_statement_with_an_xid_that_the_router_cannot_parse_ends_no_transaction() {
     let server = Mysqld::start().await;
     let router = TestRouter::start(&server, |_| {});
     router.keep(&[KeptUser::new("ann", &[("shop", "read,write")])]);

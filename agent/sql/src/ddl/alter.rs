@@ -163,7 +163,7 @@ mod tests {
     }
 
     #[test]
-    fn changes_that_cannot_run_on_a_copy_have_an_obstacle() {
+    fn alters_that_cannot_run_on_a_shadow_table_are_detected() {
         for sql in [
             "ALTER TABLE t DROP PARTITION p0",
             "ALTER TABLE t ADD a INT, RENAME TO u",

@@ -208,7 +208,7 @@ mod tests {
     }
 
     #[test]
-    fn attach_and_detach_preserve_a_statement_and_its_settings() {
+    fn session_settings_prefixed_to_a_statement_can_be_split_off_again_intact() {
         let settings =
             after("SET sql_mode = 'ANSI,NO_BACKSLASH_ESCAPES', time_zone = 'Asia/Tokyo'");
         let text = settings

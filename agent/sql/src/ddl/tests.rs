@@ -30,7 +30,7 @@ fn items<'a>(statement: &'a DdlStatement<'_>) -> &'a [TableItem] {
 }
 
 #[test]
-fn a_statement_has_its_kind_and_its_names() {
+fn ddl_parsing_returns_the_statement_kind_and_object_names() {
     for (sql, expected) in [
         (
             "CREATE TABLE IF NOT EXISTS s.`a``b` (c INT)",
@@ -79,7 +79,7 @@ fn a_statement_may_begin_inside_a_version_comment() {
 }
 
 #[test]
-fn each_clause_has_its_action_and_its_span() {
+fn alter_table_clauses_are_parsed_with_their_action_and_text_range() {
     let cases = [
         ("ADD COLUMN (a INT, KEY (a))", "Add"),
         ("ADD tablespace INT", "Add"),
@@ -126,7 +126,7 @@ fn each_clause_has_its_action_and_its_span() {
 }
 
 #[test]
-fn a_column_has_only_its_own_attributes() {
+fn column_attributes_are_not_confused_with_keywords_in_comments_checks_or_references() {
     for (definition, expected) in [
         (
             "c INT(5) ZEROFILL AUTO_INCREMENT PRIMARY KEY",
@@ -165,7 +165,7 @@ fn a_column_has_only_its_own_attributes() {
 }
 
 #[test]
-fn a_table_has_its_items_and_options() {
+fn create_table_is_parsed_into_columns_constraints_and_table_options() {
     let constraint = "CONSTRAINT `f` FOREIGN KEY i (A, b) REFERENCES s.p (x, `Y`) ON UPDATE CASCADE ON DELETE SET NULL";
     let sql = format!(
         "CREATE TABLE t (engine CHAR(9) DEFAULT f(1, 2) NOT NULL, UNIQUE u (engine(3) DESC, (a + 1)), {constraint}, CHECK (a > 0)) \
@@ -212,7 +212,7 @@ fn a_table_has_its_items_and_options() {
 }
 
 #[test]
-fn a_new_table_may_have_a_source() {
+fn the_query_of_create_table_as_select_is_extracted() {
     for (rest, query, on_duplicate) in [
         (
             "(a INT) IGNORE AS SELECT 1",
@@ -239,7 +239,7 @@ fn a_new_table_may_have_a_source() {
 }
 
 #[test]
-fn a_trigger_has_its_definer_event_and_body() {
+fn create_trigger_is_parsed_into_definer_event_and_body() {
     for definer in [
         "DEFINER=`u`@`%`",
         "DEFINER = CURRENT_USER()",
@@ -264,7 +264,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 5_000, failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
-    fn the_clauses_of_any_text_lie_within_it(
+    fn parsed_clause_ranges_stay_within_the_input_for_arbitrary_ddl(
         head in select(vec!["CREATE", "CREATE TABLE t", "ALTER TABLE t", "CREATE INDEX i", "DROP"]),
         pieces in vec(select(Vec::from_iter(PIECES.split(' '))), 0..12),
     ) {
@@ -279,7 +279,7 @@ proptest! {
 }
 
 #[test]
-fn changed_tables_are_found() {
+fn the_tables_that_a_ddl_statement_changes_are_extracted() {
     for (sql, tables) in [
         ("TRUNCATE t", "t"),
         ("TRUNCATE TABLE s.t", "s.t"),

@@ -75,7 +75,7 @@ fn select_next_values_from_a_sequence_is_parsed() {
 }
 
 #[test]
-fn words_that_only_new_servers_reserve_are_names() {
+fn words_reserved_only_in_newer_mysql_versions_are_accepted_as_identifiers() {
     assert!(parse_in("SELECT library.a FROM t library JOIN u manual ON 1", "").is_ok());
 }
 

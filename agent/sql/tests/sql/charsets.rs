@@ -65,7 +65,7 @@ fn names_end_at_the_same_byte_as_in_mysql() {
 }
 
 #[test]
-fn constants_end_at_blanks_of_the_character_set() {
+fn hex_and_bit_literals_end_at_whitespace_of_the_connections_character_set() {
     for (sql, charset, kind) in [
         (b"0x1\xFF", "cp866", TokenKind::Hex),
         (b"0b1\xA0", "latin1", TokenKind::Bit),

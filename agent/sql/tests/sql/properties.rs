@@ -9,7 +9,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 2_000, failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
-    fn constants_do_not_change_a_key(number in any::<u64>(), text in "[a-z]{0,12}", ids in vec(any::<u32>(), 2..9)) {
+    fn literal_values_do_not_change_a_statements_fingerprint(number in any::<u64>(), text in "[a-z]{0,12}", ids in vec(any::<u32>(), 2..9)) {
         let list = ids.iter().map(u32::to_string).collect::<Vec<_>>().join(", ");
         let sql = format!("SELECT a FROM t WHERE b = {number}  AND c='{text}' AND d IN ({list})");
         let mut key = Vec::new();

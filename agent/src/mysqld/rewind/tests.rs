@@ -62,7 +62,7 @@ async fn rows(conn: &mut AdminConn) -> String {
 }
 
 #[tokio::test]
-async fn unacknowledged_transactions_are_truncated_and_saved() {
+async fn unacknowledged_transactions_are_cut_from_the_binary_log_and_saved_to_a_file() {
     let tablet = TestTablet::up("zone1-100").await;
     let kept = lonely_primary(&tablet).await;
     let waiting = blocked_insert(&tablet).await;
@@ -127,7 +127,7 @@ async fn a_restart_commits_the_unacknowledged_row_which_then_requires_a_clone() 
 }
 
 #[tokio::test]
-async fn a_tail_that_a_killed_start_may_have_committed_is_not_truncated() {
+async fn the_binary_log_is_not_truncated_if_an_interrupted_crash_recovery_may_have_committed_it() {
     let tablet = TestTablet::up("zone1-100").await;
     let kept = lonely_primary(&tablet).await;
     let waiting = blocked_insert(&tablet).await;
@@ -156,7 +156,7 @@ async fn a_tail_that_a_killed_start_may_have_committed_is_not_truncated() {
 
 /// The first primary is replaced before any commit is acknowledged. With only two tablets, it cannot be cloned instead.
 #[tokio::test]
-async fn the_tail_is_truncated_even_if_no_transaction_of_the_epoch_survived() {
+async fn the_binary_log_is_truncated_even_if_none_of_the_primarys_commits_was_acknowledged() {
     let tablet = TestTablet::up("zone1-100").await;
     let waiting = tablet
         .write_unacknowledged("CREATE DATABASE d".to_owned())

@@ -99,7 +99,7 @@ async fn acknowledging_pair() -> (TestTablet, TestTablet) {
 }
 
 #[tokio::test]
-async fn a_locked_out_replica_acknowledges_nothing_until_it_is_unlocked() {
+async fn a_replica_whose_account_is_locked_acknowledges_no_commit_until_it_is_unlocked() {
     let (source, replica) = acknowledging_pair().await;
     let (mut ours, mut theirs) = (source.admin().await, replica.admin().await);
     let replicas = ["vtr_z-2".to_owned()];
@@ -141,7 +141,7 @@ async fn a_locked_out_replica_acknowledges_nothing_until_it_is_unlocked() {
 
 /// A login in progress may have read its account before ACCOUNT LOCK, and could still succeed afterwards.
 #[tokio::test]
-async fn a_login_that_began_before_the_lock_is_waited_for() {
+async fn locking_a_replication_account_waits_for_logins_already_in_progress() {
     let source = TestTablet::up("z-1").await;
     let mut ours = source.admin().await;
     fence::open_for_agent(&mut ours).await.unwrap();

@@ -148,7 +148,7 @@ async fn sequences_and_lookups_need_no_other_right(tablet: &TestTablet, known: &
 }
 
 #[tokio::test]
-async fn users_have_their_rights_and_no_more() {
+async fn user_accounts_have_exactly_the_privileges_granted_to_them() {
     let tablet = TestTablet::up("zone1-100").await;
     let mut admin = tablet.admin().await;
     admin
@@ -315,7 +315,7 @@ async fn changed_accounts_are_repaired_without_binary_logging() {
 /// After a clone all passwords look changed. On a busy replica a repair often times out while restoring read-only, and
 /// stalls the applier. If every retry set the passwords again, the replica would never catch up.
 #[tokio::test]
-async fn an_account_is_not_repaired_again_after_an_attempt_that_failed_later() {
+async fn a_repaired_account_is_not_repaired_again_when_a_later_step_of_the_repair_fails() {
     let tablet = TestTablet::up("zone1-100").await;
     let mut users = wanted(&[("app", &[("shop", "read")]), ("other", &[])]);
     settle_all(&tablet, &users, &mut Prints::new()).await;
@@ -426,7 +426,7 @@ async fn an_account_that_cannot_be_changed_does_not_block_changes_to_others() {
 
 /// The test sets up the internal accounts as Vitrail's first version (commit 9ad0ab6) created them.
 #[tokio::test]
-async fn user_accounts_are_also_created_on_tablets_from_the_first_version() {
+async fn user_accounts_are_also_created_on_tablets_set_up_by_the_first_vitrail_version() {
     let tablet = TestTablet::up("zone1-100").await;
     let mut admin = tablet.admin().await;
     admin

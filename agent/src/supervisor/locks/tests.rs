@@ -49,7 +49,7 @@ async fn catch_up(source: &mut AdminConn, replica: &mut AdminConn) {
 }
 
 #[tokio::test]
-async fn clients_that_block_the_applier_are_ended_and_others_are_not() {
+async fn only_clients_that_block_the_replication_applier_are_killed() {
     let (source, replica) = (TestTablet::up("z-1").await, TestTablet::up("z-2").await);
     replicate(&source, &replica).await;
     let (mut ours, mut theirs) = (source.admin().await, replica.admin().await);

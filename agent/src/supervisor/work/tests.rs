@@ -207,7 +207,8 @@ fn orders(server_uuid: &str) -> (Persisted, Desired) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn commits_received_before_becoming_an_acker_are_released_only_by_a_later_commit() {
+async fn commits_received_before_a_replica_enables_semi_sync_are_acknowledged_only_with_a_later_one()
+ {
     let mut pair = Pair::up().await;
     let mut memory = Memory {
         kept: Some(GENERATION),

@@ -102,7 +102,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn des_matches_known_answers_and_is_its_own_inverse() {
+    fn des_matches_published_test_vectors_and_is_its_own_inverse() {
         // Known answers from NBS Special Publication 500-20 and from other implementations of the hash vindex.
         assert_eq!(block(0), 0x8CA6_4DE9_C1B1_23A7);
         assert_eq!(block(1), 0x166B_40B4_4ABA_4BD6);

@@ -304,7 +304,7 @@ mod tests {
     }
 
     #[test]
-    fn rows_without_all_columns_are_refused() {
+    fn row_events_without_a_full_row_image_are_refused() {
         let minimal = event(32, &[9, 0, 0, 0, 0, 0, 0, 0, 2, 0, 5, 1, 0, 7, 0, 0, 0]);
         assert!(images(&minimal).is_err());
         assert!(Rows::parse(&event(40, &[]), false).is_err());

@@ -206,7 +206,7 @@ fn the_stream_reader_returns_commit_time_and_length_and_refuses_damaged_events()
 }
 
 #[test]
-fn a_transaction_without_its_rows_has_the_right_length_and_checksum() {
+fn a_transaction_stripped_of_its_row_events_has_the_right_length_and_checksum() {
     let event = |kind: u8, body: &[u8]| {
         let length = (23 + body.len() as u32).to_le_bytes();
         let mut event = [&[0, 0, 0, 0, kind, 0, 0, 0, 0][..], &length, &[0; 6], body].concat();

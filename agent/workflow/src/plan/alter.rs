@@ -169,7 +169,7 @@ mod tests {
     }
 
     #[test]
-    fn a_key_that_would_merge_rows_is_not_used() {
+    fn a_unique_key_whose_distinct_values_become_equal_after_the_alter_is_not_used_to_copy_rows() {
         let with = |collation: &str, keys: &[&str]| {
             table(&[&format!("name varchar(9) {collation}"), "id int"], keys)
         };
@@ -233,7 +233,7 @@ mod tests {
     }
 
     #[test]
-    fn dates_are_validated_only_when_the_change_creates_them() {
+    fn dates_are_validated_only_when_the_alter_produces_new_date_values() {
         let with = |definition: &str| table(&["id int", definition], &["id"]);
         for (change, old, new, wanted) in [
             ("MODIFY a X", "a varchar(20)", "a date", (true, false)),

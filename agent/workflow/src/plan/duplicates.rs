@@ -87,7 +87,7 @@ mod tests {
     }
 
     #[test]
-    fn a_persistent_duplicate_is_reported_as_real() {
+    fn a_duplicate_key_error_that_persists_across_retries_is_reported_as_a_real_duplicate() {
         let real = |tries| Some((tries, true));
         assert_eq!(end(|it, _| it.failed("a", false)), real(QUIET_TRIES_MAX));
         assert_eq!(end(|it, _| it.failed("a", true)), real(SAME_TRIES_MAX));

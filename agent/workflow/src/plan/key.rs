@@ -351,7 +351,7 @@ mod tests {
     }
 
     #[test]
-    fn a_key_with_an_enum_is_matched_with_and_or_instead_of_a_row_list() {
+    fn a_primary_key_with_an_enum_column_is_matched_by_equality_conditions_instead_of_in() {
         let table = table(&["a int", "e enum('z','y')"], &["a e"]);
         let key = Key::candidates(&table).next().unwrap();
         assert_eq!(
@@ -361,7 +361,7 @@ mod tests {
     }
 
     #[test]
-    fn only_keys_that_identify_rows_are_used() {
+    fn only_unique_indexes_on_non_null_non_float_columns_are_used_to_identify_rows() {
         let table = table(
             &["f float", "n int null", "a int", "b date"],
             &["f", "n", "", "a b"],

@@ -112,7 +112,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_switch_renames_the_table_in_use_before_it_renames_the_replacement() {
+    fn a_cutover_renames_the_table_in_use_before_it_renames_the_replacement() {
         let places = |new_homes: &[&str]| Places {
             id: 1,
             old_homes: vec!["s".to_owned()],

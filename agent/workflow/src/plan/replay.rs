@@ -370,7 +370,7 @@ mod tests {
     }
 
     #[test]
-    fn only_rows_that_the_copy_lacks_are_applied() {
+    fn only_row_changes_missing_from_the_target_table_are_replayed() {
         let mut replay = replay();
         play(&mut replay, 2, &["old.t=1"]).unwrap();
         play(
@@ -391,7 +391,7 @@ mod tests {
     }
 
     #[test]
-    fn prepared_rows_wait_for_their_commit_and_are_read_again_after_a_restart() {
+    fn rows_of_a_prepared_xa_transaction_are_applied_at_commit_and_reread_after_a_restart() {
         let mut replay = replay();
         play(
             &mut replay,

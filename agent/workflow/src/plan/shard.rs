@@ -158,7 +158,7 @@ mod tests {
     }
 
     #[test]
-    fn the_reverse_flow_uses_the_old_sharding_keys_and_lookups() {
+    fn reverse_replication_uses_the_old_sharding_keys_and_lookup_vindexes() {
         let with_lookup = by(&[("id", "hash"), ("mail", "mail")]);
         for (old, new, there, back) in [
             (&with_lookup[..], "", "xyz>a", "a>xyz+"),

@@ -145,7 +145,7 @@ mod tests {
     }
 
     #[test]
-    fn chunks_grow_slowly_and_shrink_at_once() {
+    fn the_copy_chunk_size_grows_slowly_and_shrinks_at_once() {
         let next = |rows, ms| next_chunk_rows(rows, Duration::from_millis(ms), 1);
         assert_eq!(
             [

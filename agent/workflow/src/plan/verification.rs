@@ -159,7 +159,7 @@ mod tests {
     use crate::plan::table::tests::table;
 
     #[test]
-    fn a_stored_verdict_applies_only_to_the_switch_that_it_was_made_for() {
+    fn a_stored_verification_result_applies_only_to_the_cutover_that_it_was_made_for() {
         let stored = Verdict::new(&1, Verification::Passed);
         assert_eq!(status(Some(&stored), &1, false), Verification::Passed);
         assert_eq!(status(Some(&stored), &2, true), Verification::Running);
@@ -168,7 +168,7 @@ mod tests {
     }
 
     #[test]
-    fn only_force_drops_tables_that_are_not_verified() {
+    fn unverified_tables_are_dropped_only_with_the_force_option() {
         use Duty::{CloseSnapshot, CompareAgain, None, ReadSnapshot, ReportDifferences};
         let kind = Kind::ShardKeyspace(Sharding::default());
         let new = Workflow::new(1, "shop".parse().unwrap(), kind, 0);
@@ -229,7 +229,7 @@ mod tests {
     }
 
     #[test]
-    fn many_differences_fit_into_a_record() {
+    fn a_long_list_of_differing_rows_is_truncated_in_the_verification_result() {
         let flow = Flow::unchanged(&table(&["id int"], &["id"]));
         let mut differences = Differences::default();
         assert_eq!(

@@ -57,7 +57,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn ids_are_dates_in_utc() {
+    fn backup_ids_contain_the_utc_date_and_time() {
         for (seconds, id) in [
             (0, "a-19700101-000000"),
             (951_868_799, "a-20000229-235959"),

@@ -330,7 +330,7 @@ mod tests {
     }
 
     #[test]
-    fn a_decision_is_not_restored_if_an_archive_only_seems_to_pass_it_due_to_clock_skew() {
+    fn a_commit_decision_is_not_restored_if_only_clock_skew_makes_an_archive_seem_to_cover_it() {
         let mut logs = logs("E1 E2 |", "P1 C1 | +10");
         logs.values_mut().next().unwrap().marks[1].time_us += 1;
         for mark in &mut logs.values_mut().next_back().unwrap().marks {
@@ -341,7 +341,8 @@ mod tests {
     }
 
     #[test]
-    fn the_logs_are_read_from_an_earlier_time_if_the_cuts_may_depend_on_earlier_marks() {
+    fn binary_logs_are_read_further_back_if_earlier_two_phase_commits_may_affect_the_restore_point()
+    {
         for (a, b, expected) in [
             ("D5 |", "P5 |", Some(0)),
             ("|", "P5 |", Some(0)),

@@ -254,7 +254,7 @@ mod tests {
     }
 
     #[test]
-    fn all_members_of_a_new_group_start_with_the_same_records() {
+    fn all_members_of_a_new_raft_group_start_with_the_same_initial_state() {
         let mut begun = Vec::new();
         for me in 1..=3 {
             let others = (1..=3).filter(|id| *id != me);

@@ -102,7 +102,7 @@ mod tests {
     }
 
     #[test]
-    fn few_replica_sets_are_checked_every_tick_and_many_within_one_round() {
+    fn replica_sets_are_checked_every_tick_if_few_and_spread_over_several_ticks_if_many() {
         for (count, ticks) in [
             (0, 1),
             (1, 1),
@@ -125,7 +125,7 @@ mod tests {
     }
 
     #[test]
-    fn watched_replica_sets_are_checked_at_once_or_within_a_few_ticks_if_there_are_many() {
+    fn prioritised_replica_sets_are_checked_at_once_or_within_a_few_ticks_if_there_are_many() {
         for (watched, ticks) in [(1, 1), (WATCHED_PER_TICK_MAX, 1), (3_000, 6)] {
             let all: BTreeSet<_> = (0..5_000).map(name).collect();
             let mut rounds = Rounds::default();

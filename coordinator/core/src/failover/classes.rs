@@ -423,7 +423,7 @@ mod tests {
     }
 
     #[test]
-    fn each_class_has_one_placeholder_for_each_of_its_time_limits() {
+    fn each_failure_class_description_has_one_placeholder_per_time_limit() {
         for class in CLASSES {
             let places = class.bound.matches("{}").count();
             assert_eq!(places, class.bounds_ms.len(), "{}", class.name);

@@ -54,7 +54,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn answers_needed_is_correct_for_various_ackers_and_policies() {
+    fn the_number_of_replicas_a_failover_must_hear_from_follows_the_semi_sync_policy() {
         for (ackers, given_up, acks, needed) in [
             (1, 0, 1, 1),
             (2, 0, 1, 2),

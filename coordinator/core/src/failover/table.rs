@@ -457,7 +457,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_phase_and_trigger_has_at_most_one_row_and_its_reason_is_a_sentence() {
+    fn the_failover_table_has_at_most_one_transition_per_phase_and_trigger_each_with_a_reason() {
         for (index, row) in TABLE.iter().enumerate() {
             let same = |other: &&Row| other.from == row.from && other.trigger == row.trigger;
             assert_eq!(TABLE.iter().filter(same).count(), 1, "row {index}");
@@ -466,7 +466,7 @@ mod tests {
     }
 
     #[test]
-    fn every_transition_into_revoking_starts_a_new_epoch() {
+    fn every_transition_that_starts_a_failover_increments_the_epoch() {
         for row in TABLE {
             if row.to == Revoking && row.from != Revoking {
                 assert_eq!(row.epoch, Next, "revoking starts an epoch: {row:?}");

@@ -115,7 +115,7 @@ mod tests {
     }
 
     #[test]
-    fn each_weakness_is_one_finding_that_names_its_hosts() {
+    fn each_security_weakness_is_reported_once_with_the_affected_hosts() {
         type Change = fn(usize, &mut SecurityFacts);
         assert!(found(|_, _| {}).is_empty());
         let cases: [(Change, &str); 5] = [

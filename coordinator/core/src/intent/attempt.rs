@@ -52,7 +52,7 @@ mod tests {
     use crate::log::{apply::apply, format};
 
     #[test]
-    fn a_refusal_is_stored_only_if_the_caller_chose_the_id_and_the_state_is_confirmed() {
+    fn a_rejection_is_stored_only_if_the_caller_chose_the_request_id_and_the_state_is_up_to_date() {
         for (format, named, confirmed, stands) in [
             (format::REFUSALS, true, true, true),
             (format::REFUSALS, true, false, false),
@@ -80,7 +80,7 @@ mod tests {
     }
 
     #[test]
-    fn an_answered_request_gets_its_stored_outcome_and_is_not_built_again() {
+    fn a_repeated_request_gets_its_stored_outcome_and_is_not_evaluated_again() {
         let mut state = State {
             format: format::REFUSALS,
             ..State::default()

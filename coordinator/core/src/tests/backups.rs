@@ -177,7 +177,7 @@ fn the_log_format_is_raised_only_when_the_first_backup_store_is_added() {
 }
 
 #[test]
-fn a_backup_is_copied_verified_and_due_again_without_a_new_generation() {
+fn a_scheduled_backup_is_taken_verified_and_repeated_and_is_reported_when_overdue() {
     let generation = |stage: &Stage| stage.core.desired(&alias(0)).unwrap().generation;
     let mut stage = Stage::proven();
     assert_eq!(
@@ -273,7 +273,7 @@ fn archiving_and_then_the_backup_job_move_away_from_a_silent_tablet() {
 }
 
 #[test]
-fn an_archive_gap_starts_one_backup_which_waits_for_garbage_collection() {
+fn a_gap_in_the_binlog_archive_triggers_one_backup_which_waits_for_garbage_collection() {
     let mut stage = Stage::proven();
     let note = |stage: &mut Stage, finding| {
         let commit = backup::note(&stage.context(), finding)?;
@@ -302,7 +302,7 @@ fn an_archive_gap_starts_one_backup_which_waits_for_garbage_collection() {
 }
 
 #[test]
-fn a_diverged_archive_starts_one_backup() {
+fn a_diverged_binlog_archive_triggers_one_backup() {
     let mut stage = Stage::proven();
     let tasks = stage.report(2).tasks.as_mut().unwrap();
     tasks.archive.as_mut().unwrap().diverged = true;
@@ -348,7 +348,7 @@ fn retention_counts_only_verified_backups() {
 }
 
 #[test]
-fn a_restore_that_fails_leaves_the_set_as_it_was() {
+fn a_failed_restore_leaves_the_replica_set_unchanged() {
     let mut stage = Stage::proven();
     let before = stage.set(0).clone();
     assert!(stage.restore(What::Tablet(alias(0)), true, false).is_err());
@@ -366,7 +366,7 @@ fn a_restore_that_fails_leaves_the_set_as_it_was() {
 
 /// Only the archive has GTIDs A:10-12. Truncating it to the GTID set that the failover kept would lose them.
 #[test]
-fn a_failover_with_accepted_loss_keeps_the_lost_transactions_in_the_archive() {
+fn transactions_discarded_by_a_failover_with_accept_loss_stay_in_the_binlog_archive() {
     for kept in ["A:1-9", ""] {
         let mut stage = Stage::proven();
         stage.position(1, kept, kept);
@@ -404,7 +404,7 @@ fn a_failover_with_accepted_loss_keeps_the_lost_transactions_in_the_archive() {
 }
 
 #[test]
-fn a_restored_set_forms_only_of_restored_data_and_refuses_its_old_hosts() {
+fn a_restored_replica_set_starts_from_the_restored_data_and_refuses_unrestored_tablets() {
     let mut stage = Stage::proven();
     (0..3).for_each(|index| stage.position(index, "A:1-9", "A:1-9"));
     let old = stage.reports.remove(&2).unwrap();

@@ -25,7 +25,7 @@ pub(super) fn said(stage: &Stage, kind: &str, name: &str) -> String {
 }
 
 #[test]
-fn a_new_replica_set_gets_its_first_primary_and_ackers() {
+fn a_new_replica_set_gets_its_first_primary_and_semi_sync_replicas() {
     let stage = Stage::stable(1);
     let set = stage.set(0);
     assert_eq!(set.epoch, Epoch(1));
@@ -82,7 +82,7 @@ fn after_the_primary_exits_the_replica_that_received_most_is_promoted() {
 }
 
 #[test]
-fn a_failover_ignores_transactions_discarded_in_an_earlier_epoch() {
+fn a_failover_ignores_transactions_that_an_earlier_failover_discarded() {
     let mut stage = Stage::stable(1);
     stage.exit(0);
     stage.reports(0);
@@ -113,7 +113,7 @@ fn a_failover_ignores_transactions_discarded_in_an_earlier_epoch() {
 
 /// An acker has transactions that the last failover discarded, and the new primary dies before that acker connects.
 #[test]
-fn discarded_transactions_are_recognized_before_the_acker_reaches_its_new_primary() {
+fn transactions_a_failover_discarded_are_recognized_before_the_replica_reaches_its_new_primary() {
     let kept = "A:1-10,B:1-2";
     for (why, reached, primary) in [
         ("moved to the new source", None, alias(0)),
@@ -154,7 +154,7 @@ fn discarded_transactions_are_recognized_before_the_acker_reaches_its_new_primar
 /// The only replica with the last write also has discarded transactions. The failed primary has all its own writes, and
 /// perhaps a few more.
 #[test]
-fn the_old_primary_is_consulted_if_only_a_diverged_tablet_has_the_last_write() {
+fn a_failover_reads_the_old_primarys_gtids_if_only_a_diverged_replica_has_the_last_write() {
     for own in ["A:1-10,B:1-4", "A:1-10,B:1-5"] {
         let mut stage = Stage::stable(1);
         stage.exit(0);
@@ -191,7 +191,7 @@ fn the_old_primary_is_consulted_if_only_a_diverged_tablet_has_the_last_write() {
 
 /// The new primary never opened, as its ackers lacked the GTIDs it was promoted with. It has those plus one own write.
 #[test]
-fn a_fenced_primary_with_the_start_gtids_and_one_more_write_is_promoted_again() {
+fn a_fenced_primary_with_its_promotion_gtids_and_one_more_write_is_promoted_again() {
     let mut stage = Stage::stable(1);
     stage.exit(0);
     stage.reports(0);
@@ -216,7 +216,7 @@ fn a_fenced_primary_with_the_start_gtids_and_one_more_write_is_promoted_again() 
 }
 
 #[test]
-fn a_failover_waits_when_only_one_of_two_ackers_answers() {
+fn a_failover_waits_when_only_one_of_two_semi_sync_replicas_answers() {
     let mut stage = Stage::stable(1);
     stage.exit(0);
     stage.reports(0);
@@ -250,7 +250,7 @@ fn a_failover_waits_when_only_one_of_two_ackers_answers() {
 }
 
 #[test]
-fn without_ackers_the_primary_restarts_in_place() {
+fn a_crashed_primary_is_restarted_in_place_if_no_semi_sync_replica_is_reachable() {
     let mut stage = Stage::stable(1);
     stage.pass(2_000, &[1, 2]);
     stage.exit(0);
@@ -273,7 +273,7 @@ fn without_ackers_the_primary_restarts_in_place() {
 
 /// The agent of the failed primary reaches a new leader before the ackers' agents do.
 #[test]
-fn a_new_leader_waits_a_moment_for_ackers_before_the_primary_restarts_in_place() {
+fn a_new_leader_waits_briefly_for_semi_sync_replicas_before_restarting_a_crashed_primary() {
     for come in [true, false] {
         let mut stage = Stage::stable(1);
         stage.step(Event::LeadershipGained);
@@ -293,7 +293,7 @@ fn a_new_leader_waits_a_moment_for_ackers_before_the_primary_restarts_in_place()
 }
 
 #[test]
-fn a_new_primary_that_dies_is_replaced_only_by_a_tablet_with_the_start_gtids() {
+fn a_new_primary_that_dies_is_replaced_only_by_a_tablet_with_all_gtids_the_failover_kept() {
     let mut stage = Stage::stable(1);
     stage.exit(0);
     stage.reports(0);
@@ -312,7 +312,7 @@ fn a_new_primary_that_dies_is_replaced_only_by_a_tablet_with_the_start_gtids() {
 
 /// After the new primary was chosen, its host rebooted and lost the end of its relay log.
 #[test]
-fn a_new_primary_that_lost_the_start_gtids_is_replaced_by_a_tablet_that_has_them() {
+fn a_new_primary_that_lost_gtids_the_failover_kept_is_replaced_by_a_tablet_that_has_them() {
     for (acker, promised, epoch) in [
         ("A:1-10", Epoch(2), Epoch(3)),
         ("A:1-10", Epoch(1), Epoch(2)),
@@ -342,7 +342,7 @@ fn a_new_primary_that_lost_the_start_gtids_is_replaced_by_a_tablet_that_has_them
 
 /// A switchover cannot know in advance that the candidate will fail to apply the old primary's last writes.
 #[test]
-fn a_new_primary_that_cannot_apply_the_start_gtids_is_replaced_by_one_that_has_them() {
+fn a_new_primary_that_cannot_apply_its_relay_log_is_replaced_by_a_tablet_with_those_gtids() {
     let mut stage = Stage::stable(1);
     stage.exit(0);
     stage.reports(0);
@@ -390,7 +390,7 @@ fn a_readable_former_primary_unblocks_a_failover_between_diverged_replicas() {
 
 /// This happens in a switchover: the ackers lag, and the former primary, which is no acker, has all transactions.
 #[test]
-fn a_non_acker_is_promoted_if_no_acker_has_the_start_gtids() {
+fn an_async_replica_is_promoted_if_no_semi_sync_replica_has_the_required_gtids() {
     for (third, primary) in [("A:1-9", None), ("A:1-10", Some(alias(0)))] {
         let mut stage = Stage::stable(1);
         stage.exit(0);
@@ -421,7 +421,7 @@ fn a_non_acker_is_promoted_if_no_acker_has_the_start_gtids() {
 }
 
 #[test]
-fn an_acker_that_missed_a_failover_stays_an_acker_if_the_same_primary_is_chosen() {
+fn a_semi_sync_replica_that_missed_a_failover_keeps_its_role_if_the_same_primary_is_chosen() {
     let mut stage = Stage::stable(1);
     stage.exit(0);
     stage.reports(0);
@@ -476,7 +476,7 @@ fn ackers_when_the_first_is_primary_again(says: impl Fn(&mut Report)) -> BTreeSe
 }
 
 #[test]
-fn an_acker_that_missed_an_epoch_counts_when_its_primary_is_primary_again() {
+fn a_replica_that_missed_failovers_counts_as_semi_sync_when_its_source_is_primary_again() {
     let with_it: BTreeSet<_> = [alias(2), alias(3)].into();
     let without: BTreeSet<_> = [alias(3)].into();
     // Tablet 2 missed both failovers, so it may still acknowledge the writes of tablet 0.

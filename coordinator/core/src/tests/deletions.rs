@@ -18,7 +18,7 @@ fn why_not(stage: &mut Stage, index: u32, accept_loss: bool) -> String {
 }
 
 #[test]
-fn a_tablet_without_a_role_can_be_deleted_once_it_is_silent() {
+fn a_tablet_that_is_neither_primary_nor_semi_sync_can_be_deleted_once_it_stops_reporting() {
     let mut stage = Stage::stable(1);
     let mut retired = fresh_report(3);
     retired.tablet.replica_set = set_name(0);
@@ -34,7 +34,7 @@ fn a_tablet_without_a_role_can_be_deleted_once_it_is_silent() {
 }
 
 #[test]
-fn a_primary_or_acker_cannot_be_deleted() {
+fn a_primary_or_semi_sync_replica_cannot_be_deleted() {
     let mut stage = Stage::stable(1);
     stage.pass(1_200, &[1]);
     let why = why_not(&mut stage, 1, true);

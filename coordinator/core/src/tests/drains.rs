@@ -145,7 +145,7 @@ fn drain_requests_are_idempotent_and_invalid_ones_are_explained() {
 }
 
 #[test]
-fn a_primary_that_is_about_to_be_stopped_hands_over() {
+fn a_primary_that_is_about_to_be_stopped_triggers_a_switchover() {
     let mut stage = Stage::stable_in(format::NEWEST);
     // Stopping a replica causes no switchover, and that replica is not chosen as the next primary.
     stage.report(1).stop_asked = true;

@@ -4,7 +4,7 @@ use super::{decisions::reveal, *};
 
 /// An acker commits an errant transaction, and then the primary dies.
 #[test]
-fn a_failover_does_not_adopt_the_errant_transactions_of_an_acker() {
+fn a_failover_does_not_adopt_the_errant_transactions_of_a_semi_sync_replica() {
     for (of_other, of_errant) in [("A:1-10", "A:1-10"), ("A:1-10", "A:1-9")] {
         let mut stage = Stage::stable(1);
         let own = stage.report(2).server_uuid.clone().unwrap();
@@ -26,7 +26,7 @@ fn a_failover_does_not_adopt_the_errant_transactions_of_an_acker() {
 
 /// The only acker with the last write also has an errant transaction, so the former primary's data is preferred.
 #[test]
-fn the_old_primary_is_consulted_if_only_an_errant_acker_has_the_last_write() {
+fn a_failover_reads_the_old_primarys_gtids_if_only_an_errant_replica_has_the_last_write() {
     let mut stage = Stage::stable(1);
     let own = stage.report(2).server_uuid.clone().unwrap();
     stage.exit(0);

@@ -89,7 +89,7 @@ fn commits_wait(stage: &mut Stage) {
 }
 
 #[test]
-fn each_fault_has_its_findings() {
+fn each_replica_set_fault_is_reported_as_the_expected_problems() {
     type Fault = fn(&mut Stage);
     let cases: [(Fault, &str); 13] = [
         (|_| {}, ""),
@@ -214,7 +214,7 @@ fn one_agent_without_per_user_accounts_makes_all_users_share_one_account() {
 }
 
 #[test]
-fn each_fault_of_a_host_has_its_finding() {
+fn each_host_fault_is_reported_as_the_expected_problem() {
     type Fault = fn(&mut HostFacts);
     let cases: [(Fault, &str); 16] = [
         (|_| {}, ""),
@@ -292,7 +292,7 @@ fn a_silent_agent_is_not_reported_as_a_dead_primary_and_a_new_leader_raises_no_a
 }
 
 #[test]
-fn a_host_may_stop_while_others_carry_its_work() {
+fn stopping_a_host_is_allowed_only_if_the_cluster_stays_available_without_it() {
     let mut stage = Stage::stable(1);
     let may = |stage: &Stage, last_ms| {
         let sight = ClusterView {
@@ -330,7 +330,7 @@ fn an_agent_may_restart_unless_another_tablet_is_down() {
 }
 
 #[test]
-fn while_a_tablet_is_drained_no_other_of_its_set_may_stop_or_pass_the_exclusive_drain_check() {
+fn while_a_tablet_is_drained_no_other_in_its_replica_set_may_stop_or_be_drained_exclusively() {
     let mut stage = Stage::stable_in(format::DRAINS);
     let drain = |stage: &Stage, index| {
         intent::check_exclusive_drain(stage.core.state(), &[alias(index)])?;

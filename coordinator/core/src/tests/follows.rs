@@ -65,7 +65,7 @@ impl Stage {
 }
 
 #[test]
-fn no_primary_is_chosen_until_all_tablets_stop_following_the_old_server() {
+fn no_primary_is_chosen_until_all_tablets_stop_replicating_from_the_external_server() {
     let mut stage = Stage::level();
     stage.pass(20_000, &[]);
     assert_eq!(
@@ -85,7 +85,7 @@ fn no_primary_is_chosen_until_all_tablets_stop_following_the_old_server() {
 }
 
 #[test]
-fn a_following_set_opens_only_when_all_tablets_reached_the_same_final_position() {
+fn a_migration_enables_writes_only_when_all_tablets_reached_the_same_final_gtid_position() {
     type Change = fn(&mut Stage);
     let rows: [(Change, &str); 5] = [
         (
@@ -118,7 +118,7 @@ fn a_following_set_opens_only_when_all_tablets_reached_the_same_final_position()
 }
 
 #[test]
-fn a_set_keeps_its_primary_until_every_tablet_has_imported_the_old_servers_dump() {
+fn a_replica_set_keeps_its_primary_until_every_tablet_has_imported_the_external_servers_dump() {
     let mut stage = Stage::new_set();
     let mut follow = asked(Some(Position::Gtids(gtids("B:1-5"))));
     stage
@@ -155,7 +155,7 @@ fn a_set_keeps_its_primary_until_every_tablet_has_imported_the_old_servers_dump(
 }
 
 #[test]
-fn following_an_outside_server_excludes_keyspaces_and_abandoning_it_leaves_no_keyspace() {
+fn a_replica_set_cannot_both_migrate_from_an_external_server_and_hold_another_keyspace() {
     let mut stage = Stage::level();
     let create = |leader: intent::backups::LeaderView<'_>, id: &str| {
         intent::create_keyspace(leader.state, &"live".parse().unwrap(), None, id, leader.now)
@@ -182,7 +182,7 @@ fn has_password(bytes: &[u8]) -> bool {
 }
 
 #[test]
-fn no_log_entry_state_or_backup_contains_the_followed_servers_password() {
+fn no_raft_log_entry_state_or_backup_contains_the_migration_sources_password() {
     let stage = Stage::level();
     let command = stage
         .core

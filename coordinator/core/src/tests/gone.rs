@@ -28,7 +28,7 @@ fn put_into(stage: &mut Stage, change: impl FnOnce(&mut ReplicaSet)) {
 }
 
 #[test]
-fn a_spare_takes_the_place_of_lost_ackers() {
+fn a_spare_replica_replaces_unreachable_semi_sync_replicas() {
     let mut stage = Stage::stable_in(format::NEWEST);
     add_spare(&mut stage);
     stage.pass(1_000, &[]);
@@ -44,7 +44,7 @@ fn a_spare_takes_the_place_of_lost_ackers() {
 
 /// A tablet promised a higher epoch: its host was in another replica set, or was down when coordinators were restored.
 #[test]
-fn a_tablet_with_a_higher_promised_epoch_does_not_block_removing_an_acker() {
+fn a_tablet_that_has_seen_a_higher_epoch_does_not_block_removing_a_semi_sync_replica() {
     let mut stage = Stage::stable_in(format::NEWEST);
     add_spare(&mut stage);
     stage.pass(2_000, &[2]);
@@ -63,7 +63,7 @@ fn a_tablet_with_a_higher_promised_epoch_does_not_block_removing_an_acker() {
 
 /// The only acker has a full disk and is disconnected, and no tablet can replace the primary.
 #[test]
-fn a_returning_tablet_becomes_an_acker_when_no_other_can_acknowledge() {
+fn a_returning_tablet_becomes_a_semi_sync_replica_when_no_other_can_acknowledge_commits() {
     let mut stage = Stage::stable_in(format::NEWEST);
     put_into(&mut stage, |set| {
         set.ackers = [alias(1)].into();
@@ -87,7 +87,7 @@ fn a_returning_tablet_becomes_an_acker_when_no_other_can_acknowledge() {
 /// Two tablets have been unreachable since tablet 0 was primary of epoch 1, and may still replicate from it. Tablet 0
 /// becomes primary again.
 #[test]
-fn unreachable_ackers_do_not_displace_a_live_one_after_a_switchover() {
+fn unreachable_semi_sync_replicas_do_not_displace_a_live_one_after_a_switchover() {
     let mut stage = Stage::stable(1);
     add_spare(&mut stage);
     let start = GtidSet::new();
@@ -120,7 +120,7 @@ fn unreachable_ackers_do_not_displace_a_live_one_after_a_switchover() {
 }
 
 #[test]
-fn a_new_tablet_is_locked_out_until_it_has_stopped_acknowledging() {
+fn a_new_tablets_replication_account_is_locked_until_it_has_stopped_sending_semi_sync_acks() {
     let mut stage = Stage::stable_in(format::NEWEST);
     add_spare(&mut stage);
     assert!(refused(&stage).is_empty(), "it has");

@@ -30,7 +30,7 @@ fn confirm(stage: &Stage) -> bool {
 }
 
 #[test]
-fn an_acker_is_removed_once_it_stops_acknowledging_and_others_have_its_transactions() {
+fn a_replica_leaves_semi_sync_once_it_stops_acknowledging_and_others_have_its_transactions() {
     let mut stage = losing();
     stage.pass(LOST_MS - 400, &[]);
     assert_eq!(stage.set(0).leaving, None, "a moment is no loss");
@@ -75,7 +75,7 @@ fn an_acker_is_removed_once_it_stops_acknowledging_and_others_have_its_transacti
 }
 
 #[test]
-fn an_acker_that_needs_a_clone_is_first_removed_from_the_ackers() {
+fn a_replica_that_needs_a_clone_is_first_removed_from_the_semi_sync_replicas() {
     let mut stage = Stage::stable_in(format::NEWEST);
     stage.exit(0);
     stage.reports(0);
@@ -101,7 +101,7 @@ fn an_acker_that_needs_a_clone_is_first_removed_from_the_ackers() {
 }
 
 #[test]
-fn an_acker_with_an_errant_transaction_is_first_removed_from_the_ackers() {
+fn a_replica_with_an_errant_transaction_is_first_removed_from_the_semi_sync_replicas() {
     let mut stage = Stage::stable_in(format::NEWEST);
     let own = stage.report(2).server_uuid.clone().unwrap();
     let before = stage.report(2).gtid.clone().unwrap();
@@ -123,7 +123,7 @@ fn an_acker_with_an_errant_transaction_is_first_removed_from_the_ackers() {
 }
 
 #[test]
-fn an_acker_whose_applier_is_stuck_is_first_removed_from_the_ackers() {
+fn a_replica_whose_applier_is_stuck_is_first_removed_from_the_semi_sync_replicas() {
     let mut stage = Stage::stable_in(format::NEWEST);
     let replication = stage.replication(2);
     replication.sql = ThreadState::Off;
@@ -140,7 +140,7 @@ fn an_acker_whose_applier_is_stuck_is_first_removed_from_the_ackers() {
 
 /// After each restart of its applier, the tablet briefly seems to replicate.
 #[test]
-fn a_tablet_with_a_stuck_applier_is_not_an_acker_again_until_it_is_cloned() {
+fn a_replica_with_a_stuck_applier_does_not_rejoin_semi_sync_until_it_is_cloned() {
     let mut stage = Stage::stable_in(format::NEWEST);
     stage.replication(2).stuck = true;
     stage.pass(LOST_MS, &[]);
@@ -222,7 +222,7 @@ fn repeated_primary_crashes_are_pointed_out_in_the_audit_log() {
 }
 
 #[test]
-fn a_failover_succeeds_after_an_acker_was_removed() {
+fn a_failover_succeeds_after_a_semi_sync_replica_was_removed() {
     let mut stage = losing();
     stage.pass(LOST_MS + 400, &[]);
     stage.report(2).silent = Some(generation(&stage));
@@ -237,7 +237,7 @@ fn a_failover_succeeds_after_an_acker_was_removed() {
 
 /// An acker counts until its removal is committed, so a failover before that waits for it.
 #[test]
-fn a_failover_during_the_removal_of_an_acker_waits_for_that_acker() {
+fn a_failover_during_the_removal_of_a_semi_sync_replica_waits_for_that_replica() {
     let mut stage = losing();
     stage.pass(LOST_MS + 400, &[]);
     stage.report(2).silent = Some(generation(&stage));
@@ -254,7 +254,7 @@ fn a_failover_during_the_removal_of_an_acker_waits_for_that_acker() {
 }
 
 #[test]
-fn the_removal_of_an_acker_is_rolled_back_if_it_is_still_needed() {
+fn the_removal_of_a_semi_sync_replica_is_rolled_back_if_it_is_still_needed() {
     type Spoil = fn(&mut Stage);
     let cases: [(&str, Spoil); 2] = [
         ("missing: zone1-101", |stage| {
@@ -295,7 +295,7 @@ fn the_removal_of_an_acker_is_rolled_back_if_it_is_still_needed() {
 /// The acker's agent is silent but its mysqld may be running. So the primary refuses the acker's replication account (a
 /// lock-out) until the acker has stopped replicating.
 #[test]
-fn an_acker_whose_host_is_silent_is_locked_out() {
+fn the_replication_account_of_an_unreachable_semi_sync_replica_is_locked() {
     let mut stage = Stage::stable_in(format::NEWEST);
     stage.pass(LOST_MS - 400, &[2]);
     assert_eq!(stage.set(0).leaving, None, "a moment is no loss");
@@ -351,7 +351,7 @@ pub fn refused(stage: &Stage) -> Vec<String> {
 
 /// A locked-out acker that is needed after all may connect and acknowledge again: it is still recorded as an acker.
 #[test]
-fn a_lock_out_ends_if_the_acker_is_needed_again() {
+fn a_replication_account_is_unlocked_if_its_replica_is_needed_for_semi_sync_again() {
     let mut stage = Stage::stable_in(format::NEWEST);
     stage.pass(LOST_MS + 400, &[2]);
     assert_eq!(refused(&stage), [account(2)]);
@@ -362,7 +362,7 @@ fn a_lock_out_ends_if_the_acker_is_needed_again() {
 }
 
 #[test]
-fn a_leaving_acker_that_falls_silent_is_locked_out() {
+fn a_replica_that_stops_reporting_while_leaving_semi_sync_has_its_replication_account_locked() {
     let mut stage = losing();
     stage.pass(LOST_MS + 400, &[]);
     assert_eq!(
@@ -378,7 +378,7 @@ fn a_leaving_acker_that_falls_silent_is_locked_out() {
 
 /// The primary stores which replicas it refuses. That list lasts into its next epoch, but not to another primary.
 #[test]
-fn lock_outs_are_kept_only_if_the_same_server_stays_primary() {
+fn replication_accounts_stay_locked_only_if_the_same_server_stays_primary() {
     let old = {
         let mut stage = Stage::stable_in(format::NEWEST);
         let mut old = stage.set(0).clone();
@@ -396,7 +396,7 @@ fn lock_outs_are_kept_only_if_the_same_server_stays_primary() {
 
 /// While one coordinator is too old for acker removal, no log entry is written that this coordinator cannot read.
 #[test]
-fn ackers_are_not_removed_while_an_older_coordinator_is_in_the_group() {
+fn semi_sync_replicas_are_not_removed_while_a_coordinator_runs_an_older_version() {
     let mut stage = Stage::stable_in(format::COORDINATORS);
     stage.replication(2).io = ThreadState::Connecting;
     stage.pass(LOST_MS + 2_000, &[]);
@@ -404,7 +404,7 @@ fn ackers_are_not_removed_while_an_older_coordinator_is_in_the_group() {
 }
 
 #[test]
-fn a_stalled_leader_does_not_treat_the_remaining_ackers_as_lost() {
+fn a_stalled_leader_does_not_treat_the_remaining_semi_sync_replicas_as_unreachable() {
     let mut stage = losing();
     stage.pass(LOST_MS + 400, &[]);
     stage.everybody_reports();

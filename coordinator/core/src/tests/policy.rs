@@ -48,7 +48,7 @@ fn raised() -> Stage {
 
 /// If the policy needs acknowledgements from all replicas, one lost host keeps the next primary from opening.
 #[test]
-fn fewer_acknowledgements_let_a_new_primary_open() {
+fn lowering_the_required_semi_sync_acks_lets_a_new_primary_accept_writes() {
     let mut stage = raised();
     stage.exit(0);
     stage.reports(0);
@@ -72,7 +72,7 @@ fn fewer_acknowledgements_let_a_new_primary_open() {
 }
 
 #[test]
-fn a_stricter_policy_is_recorded_only_after_a_write_has_satisfied_it() {
+fn a_stricter_durability_policy_is_recorded_only_after_a_write_has_satisfied_it() {
     let mut stage = Stage::stable_in(format::NEWEST);
     stage.pass(1_000, &[]);
     assert_eq!(stage.set(0).ackers.len(), 2);
@@ -107,7 +107,7 @@ fn a_stricter_policy_is_recorded_only_after_a_write_has_satisfied_it() {
 }
 
 #[test]
-fn a_stricter_policy_waits_for_ackers_and_is_abandoned_if_no_write_satisfies_it() {
+fn a_stricter_durability_policy_waits_for_replicas_and_is_abandoned_if_no_write_satisfies_it() {
     let mut stage = Stage::stable_in(format::NEWEST);
     stage.pass(1_000, &[]);
     ask(&mut stage, Some(2), None).unwrap();
@@ -159,7 +159,7 @@ fn a_durability_policy_that_cannot_be_met_is_refused() {
 }
 
 #[test]
-fn surplus_ackers_are_removed() {
+fn semi_sync_replicas_beyond_the_needed_number_become_asynchronous() {
     let mut stage = Stage::stable_in(format::NEWEST);
     for index in [3, 4] {
         let fresh = fresh_report(index);

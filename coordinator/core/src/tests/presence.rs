@@ -72,7 +72,7 @@ fn a_leader_that_stalls_repeatedly_still_detects_dead_primaries() {
 }
 
 #[test]
-fn a_new_leader_gives_every_tablet_a_full_silence_timeout() {
+fn a_new_leader_waits_a_full_timeout_before_it_treats_a_tablet_as_unreachable() {
     // The time from the election to the first report of the primary's agent. None: it never reports.
     for (first_ms, fails) in [(Some(200), false), (Some(800), false), (None, true)] {
         let mut stage = Stage::stable(5);
@@ -116,7 +116,7 @@ fn wall_clock_jumps_do_not_affect_failure_detection() {
 }
 
 #[test]
-fn a_dead_primary_is_detected_in_time_among_many_sets() {
+fn a_dead_primary_is_detected_in_time_among_hundreds_of_replica_sets() {
     let sets = 400;
     let mut stage = Stage::stable(sets);
     for (turn, set) in [0, 1, 199, 398, 399].into_iter().enumerate() {
@@ -147,7 +147,7 @@ fn failovers_are_delayed_when_many_primaries_go_silent_at_once() {
 }
 
 #[test]
-fn saved_lost_transactions_are_audited_once() {
+fn transactions_discarded_by_a_failover_appear_once_in_the_audit_log() {
     let mut stage = Stage::stable(1);
     let lost = |epoch: u64| LostTransactions {
         epoch: Epoch(epoch),

@@ -66,7 +66,7 @@ fn an_alias_belongs_to_one_host_and_one_replica_set() {
 }
 
 #[test]
-fn a_switchover_completes_or_is_rolled_back() {
+fn a_switchover_either_promotes_the_candidate_or_is_rolled_back() {
     let mut stage = Stage::stable(1);
     let ask = |stage: &Stage, id: &str| {
         intent::switchover(
@@ -161,7 +161,7 @@ fn an_unreachable_rdonly_tablet_does_not_affect_a_switchover() {
 
 /// Data that was written on many servers makes the GTID sets in each epoch's record and each tablet's report long.
 #[test]
-fn decisions_fit_into_the_log_however_long_gtid_sets_are() {
+fn long_gtid_sets_fit_into_the_raft_log_or_the_switchover_is_rolled_back_with_the_reason() {
     for (servers, fits) in [(1, true), (40, true), (600, true), (2_000, false)] {
         let mut stage = Stage::stable(1);
         let mut sets: Vec<String> = (0..servers)
@@ -199,7 +199,7 @@ fn decisions_fit_into_the_log_however_long_gtid_sets_are() {
 }
 
 #[test]
-fn a_switchover_slows_writes_until_the_candidate_has_nearly_caught_up_then_holds_them() {
+fn a_switchover_slows_writes_until_the_candidate_has_nearly_caught_up_then_pauses_them() {
     // The candidate's executed GTID set, the elapsed time, and whether writes are held by then.
     let table: &[(&str, u64, bool)] = &[
         ("A:1-50", 0, true),
@@ -249,7 +249,7 @@ fn a_switchover_slows_writes_until_the_candidate_has_nearly_caught_up_then_holds
 }
 
 #[test]
-fn a_switchover_holds_writes_as_soon_as_the_candidate_is_prepared_and_has_caught_up() {
+fn a_switchover_pauses_writes_as_soon_as_the_candidate_is_prepared_and_has_caught_up() {
     let mut stage = Stage::stable(1);
     stage.report(1).prepared = None;
     stage.reports(1);
@@ -295,7 +295,7 @@ pub fn ask_for(stage: &Stage, candidate: u32) -> Command {
 }
 
 #[test]
-fn a_demotion_of_an_earlier_switchover_does_not_count() {
+fn a_switchover_ignores_a_demotion_reported_for_an_earlier_switchover() {
     let mut stage = Stage::stable(1);
     stage.report(0).demoted = Some(stage.core.desired(&alias(0)).unwrap().generation);
     stage.reports(0);
@@ -313,7 +313,7 @@ fn a_demotion_of_an_earlier_switchover_does_not_count() {
 }
 
 #[test]
-fn generations_increase_even_after_deletions_and_schema_changes_finish() {
+fn the_desired_state_version_increases_even_after_deletions_and_finished_schema_changes() {
     let mut stage = Stage::stable(1);
     let keyspace: vt_proto::ids::KeyspaceName = "commerce".parse().unwrap();
     let generation = |stage: &Stage| stage.core.desired(&alias(0)).unwrap().generation;

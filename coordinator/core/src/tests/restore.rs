@@ -101,7 +101,7 @@ fn moved_on(promised: u64) -> (Stage, State) {
 }
 
 #[test]
-fn a_restored_topology_continues_with_much_higher_indexes_and_revisions() {
+fn a_restored_topology_continues_with_much_higher_raft_log_indexes_and_revisions() {
     let stage = Stage::stable(1);
     let copy = stage.core.state().clone();
     let first = restored(copy.clone(), me(), "", LATER_MS).unwrap();
@@ -144,7 +144,7 @@ fn a_restored_group_contains_only_the_restoring_coordinator() {
 }
 
 #[test]
-fn no_desired_state_is_sent_until_the_epoch_exceeds_every_promise() {
+fn after_a_restore_no_desired_state_is_sent_until_the_epoch_exceeds_those_the_tablets_saw() {
     let (mut stage, copy) = moved_on(7);
     stage.begin_again(copy);
     stage.everybody_reports();
@@ -184,7 +184,7 @@ fn writes_acknowledged_after_the_topology_backup_are_kept() {
 }
 
 #[test]
-fn a_restored_set_is_blocked_until_enough_tablets_report() {
+fn after_a_topology_restore_a_replica_set_is_blocked_until_enough_tablets_report() {
     let (mut stage, copy) = moved_on(7);
     stage.begin_again(copy);
     stage.pass(10_000, &[1, 2]);
@@ -198,7 +198,7 @@ fn a_restored_set_is_blocked_until_enough_tablets_report() {
 
 /// The replica set was created after the topology backup.
 #[test]
-fn a_set_missing_from_the_topology_backup_keeps_its_primary() {
+fn a_replica_set_missing_from_the_topology_backup_keeps_its_primary() {
     let (mut stage, mut copy) = moved_on(7);
     copy.replica_sets.clear();
     copy.tablets.clear();
@@ -297,7 +297,7 @@ fn a_restore_clears_the_history_of_epochs() {
 }
 
 #[test]
-fn a_higher_promise_that_is_reported_late_raises_the_epoch_again() {
+fn a_tablet_that_reports_a_higher_epoch_late_makes_the_coordinator_raise_the_epoch_again() {
     let (mut stage, copy) = moved_on(1);
     stage.begin_again(copy);
     stage.report(1).promised = Epoch(9);

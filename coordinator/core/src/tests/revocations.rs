@@ -45,7 +45,7 @@ impl Stage {
 }
 
 #[test]
-fn a_revocation_that_locks_out_the_caller_or_a_majority_is_refused() {
+fn revoking_a_certificate_is_refused_if_it_locks_out_the_caller_or_a_coordinator_majority() {
     let mut stage = Stage::stable_in(format::NEWEST);
     for (target, down, force, refusal) in [
         (CALLER, &[][..], true, "that you are using"),
@@ -73,7 +73,7 @@ fn a_revocation_that_locks_out_the_caller_or_a_majority_is_refused() {
 }
 
 #[test]
-fn routers_get_revoked_certificates_and_expired_link_revocations_are_dropped() {
+fn routers_are_told_of_revoked_certificates_and_revocations_past_their_expiry_are_dropped() {
     let mut stage = Stage::stable_in(format::NEWEST);
     let mut link = request(8, &[], false);
     link.revocation.link_ends_unix_ms = Some(stage.now.unix_ms + 10);

@@ -4,7 +4,7 @@ use super::{decisions::said, records::ask_for, *};
 use crate::failover::switchover::SWITCHOVER_MS;
 
 #[test]
-fn a_silent_primary_is_dead_only_if_most_ackers_have_also_lost_it() {
+fn a_silent_primary_is_declared_dead_only_if_most_semi_sync_replicas_cannot_reach_it_either() {
     let mut stage = Stage::stable(1);
     // Only the primary's agent is down: the ackers still receive heartbeats.
     stage.pass(5_000, &[0]);
@@ -48,7 +48,7 @@ fn a_silent_primary_is_dead_only_if_most_ackers_have_also_lost_it() {
 
 /// On a flapping link, the agent's reports and replication get through alternately.
 #[test]
-fn ackers_that_lost_the_primary_just_before_its_agent_went_silent_confirm_its_death() {
+fn replicas_that_lost_contact_just_before_the_primarys_agent_went_silent_confirm_its_death() {
     use ThreadState::{Connecting, Off, On};
     let late = (On, Some(1_500));
     for ((io, age_ms), heard_again_ms, other_source, is_dead) in [
@@ -111,7 +111,7 @@ fn a_primary_that_goes_silent_during_a_switchover_is_failed_over() {
 }
 
 #[test]
-fn ackers_that_have_not_connected_yet_do_not_confirm_the_primarys_death() {
+fn semi_sync_replicas_that_have_not_connected_yet_do_not_confirm_the_primarys_death() {
     use ThreadState::{Connecting, On};
     // Either the ackers have a new replication source, or their own mysqld has restarted.
     for new_source in [true, false] {
@@ -153,7 +153,7 @@ fn late_heartbeats_alone_cause_no_failover_and_a_hung_mysqld_only_after_a_delay(
 }
 
 #[test]
-fn a_leader_stall_or_election_restarts_the_silence_timeout() {
+fn a_leader_stall_or_election_restarts_the_failure_detection_timeout() {
     let mut stage = Stage::stable(1);
     for acker in [1, 2] {
         stage.replication(acker).heartbeat_age_ms = Some(1_500);
@@ -195,7 +195,7 @@ fn failovers_wait_when_many_primaries_go_silent_as_the_leader_may_be_at_fault() 
 
 /// When many replica sets start at once, an acker's newest report may predate its order to replicate.
 #[test]
-fn an_acker_that_does_not_replicate_yet_does_not_count_as_having_lost_the_primary() {
+fn a_replica_that_has_not_started_replicating_is_no_evidence_that_the_primary_is_dead() {
     let mut stage = Stage::stable(1);
     for acker in [1, 2] {
         stage.report(acker).replication = None;
@@ -224,7 +224,7 @@ fn just_formed() -> Stage {
 }
 
 #[test]
-fn the_first_primary_has_time_to_open_unless_it_exits() {
+fn the_first_primary_gets_extra_time_to_start_accepting_writes_unless_its_mysqld_exits() {
     let mut stage = just_formed();
     stage.pass(5_000, &[0]);
     assert_eq!(stage.set(0).phase, Phase::Establishing);
@@ -237,7 +237,7 @@ fn the_first_primary_has_time_to_open_unless_it_exits() {
 }
 
 #[test]
-fn accepting_a_loss_is_advised_only_for_a_tablet_that_may_be_gone() {
+fn the_accept_loss_flag_is_suggested_only_for_a_tablet_that_may_be_permanently_down() {
     let advises = |stage: &Stage| {
         let blocked = stage.core.blocked(&set_name(0)).unwrap();
         assert!(blocked.contains("zone1-102"), "{blocked}");

@@ -134,7 +134,7 @@ fn old_and_new_members_have_identical_state_until_the_last_is_upgraded() {
 
 /// Once all coordinators support it, a refused request is stored in the log and snapshots, so retries are refused too.
 #[test]
-fn refusals_are_logged_only_once_the_last_member_is_upgraded() {
+fn rejected_requests_are_stored_in_the_raft_log_only_once_the_last_member_is_upgraded() {
     const ID: &str = "refused";
     let mut state = decode_state(&unhex(SECOND.state)).unwrap();
     let missing = Refusal::Missing {
@@ -272,7 +272,7 @@ fn the_rules_and_limits_of_a_format_do_not_apply_in_older_formats() {
 
 /// The removal of an acker is encoded in the format that introduced it, and never sent to an older member.
 #[test]
-fn removing_an_acker_needs_log_format_three() {
+fn removing_a_semi_sync_replica_needs_raft_log_format_three() {
     let mut set = forming_set("main".parse().unwrap());
     let acker: TabletAlias = "zone1-101".parse().unwrap();
     set.phase = Phase::Stable;

@@ -83,7 +83,7 @@ fn change(name: &str) -> What {
 }
 
 #[test]
-fn each_request_needs_the_rights_of_its_statement() {
+fn each_admin_request_needs_the_same_privileges_as_the_equivalent_sql_statement() {
     use start_workflow_request::Kind as Asked;
     let users = [
         user(&[("shop", "read,write"), ("ids", "admin")]),

@@ -36,7 +36,7 @@ fn a_switchover_to_a_newer_mysql_is_allowed_only_if_no_older_replica_is_left() {
 }
 
 #[test]
-fn a_failover_prefers_the_oldest_mysql_version_among_complete_replicas() {
+fn a_failover_prefers_the_oldest_mysql_version_among_replicas_with_all_transactions() {
     for (versions, expected) in [([NEW, OLD], 2), ([OLD, NEW], 1), ([None, None], 1)] {
         let mut stage = Stage::stable(1);
         for (index, version) in (1..).zip(versions) {

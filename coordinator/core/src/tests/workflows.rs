@@ -153,7 +153,7 @@ impl Stage {
 }
 
 #[test]
-fn the_outcome_of_a_workflow_switch_is_unknown_until_its_silent_primary_reports() {
+fn the_outcome_of_a_workflow_cutover_is_unknown_until_its_unreachable_primary_reports() {
     let in_doubt = |stage: &Stage| {
         stage
             .scratch_routes()
@@ -173,7 +173,7 @@ fn the_outcome_of_a_workflow_switch_is_unknown_until_its_silent_primary_reports(
 }
 
 #[test]
-fn a_failed_switch_is_repeated_although_the_clock_was_set_back() {
+fn a_failed_cutover_is_retried_even_if_the_clock_was_set_back() {
     let mut stage = Stage::switching(sharding());
     stage.engine(0, false, |it| it.switch_failure = "blocked".to_owned());
     stage.engine(0, false, |_| ());
@@ -184,7 +184,7 @@ fn a_failed_switch_is_repeated_although_the_clock_was_set_back() {
 }
 
 #[test]
-fn routing_changes_only_when_the_primary_has_switched() {
+fn routing_changes_only_when_the_primary_has_completed_the_cutover() {
     let mut stage = Stage::switching(sharding());
     assert_eq!(stage.routed(), (1, true));
     assert!(stage.core.desired(&alias(0)).unwrap().workflows.is_some());
@@ -207,7 +207,7 @@ fn routing_changes_only_when_the_primary_has_switched() {
 }
 
 #[test]
-fn a_sharded_keyspace_can_be_resharded_and_its_past_layouts_are_known() {
+fn a_sharded_keyspace_can_be_resharded_and_its_earlier_shard_layouts_are_remembered() {
     let mut stage = Stage::switching(sharding());
     stage.engine(0, true, |_| ());
     stage.act(Action::Complete).unwrap();
@@ -248,7 +248,7 @@ fn a_sharded_keyspace_can_be_resharded_and_its_past_layouts_are_known() {
 }
 
 #[test]
-fn a_workflow_switches_only_when_the_copy_and_the_replicas_have_caught_up() {
+fn a_workflow_cuts_over_only_when_the_target_tables_and_the_replicas_have_caught_up() {
     let obstacles: [fn(&mut WorkflowReport); 4] = [
         |it| it.set_step(Step::Comparing),
         |it| it.diff = 0,
@@ -269,7 +269,7 @@ fn a_workflow_switches_only_when_the_copy_and_the_replicas_have_caught_up() {
 }
 
 #[test]
-fn a_failed_switch_releases_routers_and_is_tried_again_later() {
+fn a_failed_cutover_lets_routers_resume_queries_and_is_retried_later() {
     let mut stage = Stage::switching(sharding());
     stage.engine(0, false, |it| it.switch_failure = "locked".to_owned());
     stage.engine(0, false, |_| ());
@@ -280,7 +280,7 @@ fn a_failed_switch_releases_routers_and_is_tried_again_later() {
 }
 
 #[test]
-fn routing_follows_a_late_switch_even_after_a_timeout_and_a_cancel() {
+fn routing_follows_a_cutover_that_completes_late_even_after_a_timeout_and_a_cancel() {
     let mut stage = Stage::switching(sharding());
     stage.pass(4_000, &[0]);
     assert_eq!(stage.routed(), (1, false));
@@ -293,7 +293,7 @@ fn routing_follows_a_late_switch_even_after_a_timeout_and_a_cancel() {
 }
 
 #[test]
-fn a_schema_change_that_is_half_switched_cannot_be_cancelled_and_goes_on() {
+fn a_schema_change_cut_over_on_only_some_shards_cannot_be_cancelled_and_continues() {
     let mut stage = Stage::with_shop(2);
     stage.start_workflow(altering()).unwrap();
     stage.act(Action::Switch).unwrap();
@@ -341,7 +341,7 @@ fn a_schema_change_can_be_reverted_for_one_day() {
 }
 
 #[test]
-fn an_old_agent_or_a_full_disk_stops_a_workflow() {
+fn a_workflow_is_refused_if_an_agent_is_too_old_and_fails_if_disk_space_is_short() {
     let mut stage = Stage::with_shop(1);
     stage.report(2).workflows = None;
     stage.reports(2);
@@ -370,7 +370,7 @@ fn an_old_agent_or_a_full_disk_stops_a_workflow() {
 }
 
 #[test]
-fn after_a_failed_verification_only_force_drops_the_old_tables() {
+fn after_a_failed_verification_the_old_tables_are_dropped_only_with_the_force_option() {
     for phase in [Phase::Running, Phase::Cleaning] {
         let mut stage = Stage::switching(altering());
         stage.engine(0, true, |_| ());
@@ -392,7 +392,7 @@ fn after_a_failed_verification_only_force_drops_the_old_tables() {
 }
 
 #[test]
-fn a_forced_switch_that_was_withdrawn_does_not_force_the_cleanup() {
+fn a_forced_cutover_that_was_withdrawn_does_not_make_the_later_cleanup_forced() {
     let ends: [fn(&mut Stage); 3] = [
         |it| it.act(Action::Complete).unwrap(),
         |it| it.engine(0, true, |it| it.table_changed = true),

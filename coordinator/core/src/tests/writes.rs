@@ -168,7 +168,7 @@ fn each_kind_of_write_failure_on_the_primary_has_its_own_response() {
 }
 
 #[test]
-fn a_failover_that_could_not_be_finished_is_not_begun() {
+fn a_failover_does_not_start_while_too_few_replicas_have_a_healthy_disk() {
     let mut stage = Stage::stable(1);
     say(&mut stage, 2, (None, DiskState::Full));
     say(
@@ -297,7 +297,7 @@ fn cut_off(hear: [Option<ThreadState>; 2], for_ms: u64) -> Stage {
 }
 
 #[test]
-fn a_primary_cut_off_from_its_ackers_while_commits_wait_is_replaced() {
+fn a_primary_cut_off_from_its_semi_sync_replicas_while_commits_wait_is_replaced() {
     use ThreadState::{Connecting, On};
     for hear in [[On, On], [Connecting, Connecting], [On, Connecting]] {
         let hear = hear.map(Some);
@@ -356,7 +356,7 @@ fn a_live_primary_with_the_only_copy_of_confirmed_writes_is_not_replaced() {
 
 /// Heartbeats arrive but acknowledgements do not. The check uses received GTIDs, so slowness alone causes no failover.
 #[test]
-fn a_failover_starts_when_commits_keep_waiting_although_ackers_have_received_them() {
+fn a_failover_starts_when_commits_keep_waiting_although_replicas_have_received_them() {
     // Columns: the GTIDs that each acker has received, the GTIDs that the primary is committing, whether the ackers
     // keep reconnecting, and whether a failover starts.
     for (received, committing, reconnect, is_dead) in [
@@ -427,7 +427,7 @@ fn a_transaction_that_has_just_arrived_gets_time_to_be_acknowledged() {
 
 /// The network fault may recur, so the old primary is chosen again only if all other tablets have much to apply.
 #[test]
-fn a_primary_that_was_cut_off_from_its_ackers_is_the_last_choice_in_the_failover() {
+fn a_primary_cut_off_from_its_semi_sync_replicas_is_the_last_choice_in_the_failover() {
     let everything = "A:1-20000";
     for (applied, next) in [("A:1-19990", 1), ("A:1-15000", 1), ("A:1-9000", 0)] {
         let mut stage = cut_off([Some(ThreadState::On); 2], 1_500);
@@ -456,7 +456,7 @@ fn a_primary_that_was_cut_off_from_its_ackers_is_the_last_choice_in_the_failover
 }
 
 #[test]
-fn restarted_ackers_get_time_to_connect_to_the_primary() {
+fn restarted_semi_sync_replicas_get_time_to_connect_before_a_failover_starts() {
     let mut stage = cut_off([None, None], 5_000);
     for acker in [1, 2] {
         stage.report(acker).mysqld = MysqldState::Running;

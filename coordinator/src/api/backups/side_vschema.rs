@@ -46,7 +46,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn lookups_and_sequences_of_the_live_keyspace_are_left_out() {
+    fn a_restored_copy_of_a_keyspace_omits_the_live_lookup_vindexes_and_sequences() {
         let besides = r#"{"sharded":true,"vindexes":{"h":{"type":"hash"},"mail":{"type":"lookup","owner":"a"}}}"#;
         let table = r#"{"column_vindexes":[{"column":"id","name":"h"},{"column":"m","name":"mail"}],"auto_increment":{"column":"id","sequence":"s"}}"#;
         let side = of(

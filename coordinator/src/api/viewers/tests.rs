@@ -19,7 +19,7 @@ use crate::api::roles::{Right, TABLE};
 const SECRET: &str = "secret";
 
 #[test]
-fn every_listed_field_exists_and_every_read_method_has_a_known_response_type() {
+fn the_viewer_allowlist_names_existing_fields_and_every_read_method_has_a_known_response() {
     let files = prost_types::FileDescriptorSet::decode(wire::FILE_DESCRIPTOR_SET).unwrap();
     let all = Vec::from_iter(files.file.iter().flat_map(|it| &it.message_type));
     for (name, fields) in SHOWN.iter().chain(STATEMENTS) {
@@ -40,7 +40,7 @@ fn every_listed_field_exists_and_every_read_method_has_a_known_response_type() {
 }
 
 #[test]
-fn an_unlisted_field_is_hidden() {
+fn a_field_missing_from_the_allowlist_is_hidden_from_viewers() {
     assert!(matches!(
         SCHEMA.messages["ReadLostResponse"][&1],
         Rule::Hide
@@ -127,7 +127,7 @@ async fn a_watch_stream_is_redacted_however_its_bytes_are_split() {
 }
 
 #[test]
-fn a_viewer_sees_findings_without_quoted_errors() {
+fn a_viewer_sees_reported_problems_without_their_quoted_error_messages() {
     for (id, sentence, expected) in [
         (
             FindingId::DiskFull,

@@ -138,7 +138,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn waiters_are_listed_below_their_blocker_and_cycles_terminate() {
+    fn waiting_sessions_are_listed_below_their_blocker_and_a_deadlock_causes_no_endless_loop() {
         let session = |(id, before): (u32, Option<u32>)| BusySession {
             id,
             blocks: u32::from(id == 1),

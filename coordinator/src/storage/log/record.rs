@@ -140,7 +140,7 @@ mod tests {
     }
 
     #[test]
-    fn a_later_record_is_found_after_garbage() {
+    fn a_later_log_record_is_found_after_corrupt_bytes() {
         let mut later = Vec::new();
         write(&mut later, Kind::Batch, 0, 9, |b| b.extend([1; 50]));
         let bytes = [vec![0xee; 64], later].concat();

@@ -265,7 +265,7 @@ mod tests {
     }
 
     #[test]
-    fn the_keys_beside_tables_are_stored_as_a_separate_vschema_part() {
+    fn top_level_vschema_fields_other_than_tables_are_stored_separately() {
         let text = r#"{"sharded": true, "vindexes": {"hash": {"type": "hash"}},
             "tables": {"a": {"column_vindexes": [{"column": "id", "name": "hash"}]}}}"#;
         let parts = parse(text).unwrap();

@@ -137,7 +137,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_position_that_does_not_match_the_rows_is_refused() {
+    fn a_binlog_position_that_the_dump_marks_as_inconsistent_is_refused() {
         let folder = tempfile::tempdir().unwrap();
         for (inconsistent, consistent) in [(false, true), (true, true), (false, false)] {
             let notes = format!(

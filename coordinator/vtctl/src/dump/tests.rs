@@ -57,7 +57,7 @@ fn of_folder(files: &[(&str, &str)]) -> anyhow::Result<Vec<String>> {
 }
 
 #[test]
-fn statements_are_rewritten_or_dropped() {
+fn dump_statements_are_rewritten_or_skipped_for_the_import() {
     let cases: &[(&str, &[&str])] = &[
         (
             "SET SQL_LOG_BIN=0; SET @@GLOBAL.GTID_PURGED=/*!80000 '+'*/ 'a:1'; DROP DATABASE old; DROP TABLE t; CHANGE MASTER TO MASTER_LOG_POS=4;",
@@ -116,7 +116,7 @@ fn statements_are_rewritten_or_dropped() {
 }
 
 #[test]
-fn several_statements_in_one_text_run_in_order() {
+fn several_statements_within_one_delimiter_force_a_sequential_import() {
     let text = "DELIMITER $$\nCREATE TABLE t (a INT); INSERT INTO t SELECT 1$$\n";
     assert!(survey(&piped(text)).order.reason.is_some());
 }
@@ -137,7 +137,7 @@ fn tables_take_the_collation_of_their_database() {
 }
 
 #[test]
-fn definitions_of_mariadb_are_rewritten() {
+fn mariadb_table_definitions_are_rewritten_for_mysql() {
     let text = "CREATE TABLE t (a date DEFAULT current_timestamp(), b datetime(3) DEFAULT current_timestamp(3), c text DEFAULT 'x') COLLATE=utf8mb4_uca1400_ai_ci;";
     assert_eq!(
         statements(&piped(text)),

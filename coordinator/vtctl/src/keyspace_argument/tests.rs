@@ -33,7 +33,7 @@ fn usage<T>(result: Result<T, Failure>) -> Result<T, String> {
 }
 
 #[test]
-fn every_command_with_a_positional_keyspace_has_the_flag() {
+fn every_command_with_a_positional_keyspace_also_has_a_keyspace_flag() {
     let mut tree = crate::command();
     tree.build();
     let (mut waiting, mut found) = (vec![(String::new(), &tree)], Vec::new());
@@ -71,7 +71,7 @@ fn every_command_with_a_positional_keyspace_has_the_flag() {
 }
 
 #[test]
-fn a_keyspace_is_positional_or_a_flag_or_both() -> anyhow::Result<()> {
+fn a_keyspace_can_be_given_as_a_positional_argument_as_a_flag_or_as_both() -> anyhow::Result<()> {
     for command in [
         "keyspace create",
         "keyspace delete --force",

@@ -144,7 +144,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn the_guards_response_gives_the_mysqld_pid_or_its_last_exit() {
+    async fn the_mysqld_supervisors_response_gives_the_pid_or_the_last_exit_status() {
         let down = r#"{"status":{"guard_pid":1,"incarnation":2,"server":{"state":"down"},"last_exit":{"incarnation":2,"code":null,"signal":9,"how":"killed by signal 9"}}}"#;
         let status = answer(down).await;
         assert_eq!(status.last_exit.as_deref(), Some("killed by signal 9"));
@@ -154,7 +154,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn without_a_guard_the_state_file_finds_mysqld() {
+    async fn the_mysqld_pid_is_read_from_the_state_file_when_its_supervisor_is_not_running() {
         let dir = tempfile::tempdir().unwrap();
         assert_eq!(status(dir.path()).await, GuardStatus::default());
         let own = ProcessId::of(std::process::id().cast_signed()).unwrap();

@@ -97,7 +97,7 @@ fn every_transaction_is_reported_with_its_changes() {
 }
 
 #[test]
-fn the_result_is_the_same_for_any_input_chunk_size() {
+fn binlog_parsing_gives_the_same_result_for_any_input_chunk_size() {
     let whole = changes(&read(ALL));
     for length in [1, 7, 100, 1_000] {
         let (mut reader, mut bytes) = (TailReader::new(ALL), Vec::new());

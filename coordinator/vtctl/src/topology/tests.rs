@@ -168,7 +168,7 @@ fn all_validation_errors_are_reported_together_and_a_parse_error_names_its_line(
 }
 
 #[test]
-fn every_kind_of_record_is_in_the_document() {
+fn every_kind_of_topology_record_appears_in_the_exported_document() {
     let record = |revision, value| Record {
         key: None,
         revision,

@@ -34,7 +34,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn coordinators_are_listed() {
+    fn the_cluster_view_lists_its_coordinators() {
         let view = wire::ClusterView {
             cluster_id: "c".to_owned(),
             coordinators: vec![wire::CoordinatorView {

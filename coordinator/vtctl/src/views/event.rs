@@ -53,7 +53,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_event_shows_its_evidence() {
+    fn an_audit_event_is_printed_with_its_supporting_details() {
         let view = wire::EventView {
             sequence: 3,
             event: Some(wire::AuditEvent {

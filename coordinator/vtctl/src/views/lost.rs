@@ -115,7 +115,7 @@ mod tests {
     use crate::views::tablet::tests::replica;
 
     #[test]
-    fn lost_transactions_are_listed_with_their_tablet_and_directory() {
+    fn transactions_discarded_by_a_failover_are_listed_with_their_tablet_and_directory() {
         let mut keeps = replica("zone1-100");
         let report = keeps.report.as_mut().unwrap();
         report.lost = vec![LostTransactions {

@@ -213,7 +213,7 @@ mod tests {
     }
 
     #[test]
-    fn only_multi_shard_statements_are_in_the_second_table() {
+    fn only_multi_shard_statements_are_listed_in_the_shard_statistics() {
         let (plain, single) = (query("a", "app", 2, 10), query("b", "app", 1, 10));
         let scattered = Query {
             shards: 32,
@@ -231,7 +231,7 @@ mod tests {
     }
 
     #[test]
-    fn long_texts_are_cut_and_times_have_units() {
+    fn long_query_texts_are_truncated_and_durations_are_printed_with_units() {
         let long = "é".repeat(TEXT_CHARS_MAX + 1);
         assert_eq!(shown(&long).chars().count(), TEXT_CHARS_MAX + 3);
         assert_eq!(shown(""), "(others)");

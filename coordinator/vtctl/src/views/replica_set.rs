@@ -412,7 +412,7 @@ mod tests {
     }
 
     #[test]
-    fn an_acker_that_is_being_removed_is_shown() {
+    fn the_pending_removal_of_a_semi_sync_replica_is_shown() {
         for (silent, words) in [
             (false, "waiting for it to confirm"),
             (true, "others are confirming"),
@@ -446,7 +446,7 @@ mod tests {
     }
 
     #[test]
-    fn the_replica_set_list_shows_findings() {
+    fn the_replica_set_list_shows_detected_problems() {
         let finding = |id: &str, severity: &str| Finding {
             id: id.to_owned(),
             severity: severity.to_owned(),

@@ -180,7 +180,7 @@ mod tests {
     }
 
     #[test]
-    fn many_findings_fit_a_terminal() {
+    fn a_status_with_many_reported_problems_fits_a_terminal() {
         let finding = Finding {
             sentence: "long ".repeat(30),
             next_step: format!("{}`vtctl why main`", "word ".repeat(13)),

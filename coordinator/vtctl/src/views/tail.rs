@@ -174,7 +174,7 @@ mod tests {
     }
 
     #[test]
-    fn json_has_a_named_column_under_its_number_too() {
+    fn json_rows_list_each_value_under_both_column_name_and_column_number() {
         let named = Row(vec![
             ("id".to_owned(), json!(7)),
             ("name".to_owned(), json!("a")),

@@ -151,7 +151,7 @@ mod tests {
     }
 
     #[test]
-    fn a_restore_stops_before_the_first_shard_of_the_newest_statement() {
+    fn a_search_finds_where_the_newest_matching_statement_first_ran_on_any_shard() {
         let found = [
             ("other", 6),
             ("shop$80_", 5),

@@ -11,7 +11,7 @@ async fn first_pack(bed: &Testbed, manifest: &Manifest) -> String {
 }
 
 #[test]
-fn a_sealed_object_with_a_changed_byte_or_another_name_is_rejected() {
+fn a_stored_object_that_was_modified_or_renamed_fails_authentication() {
     for encrypts in [true, false] {
         let cipher = sealed::Cipher {
             key: [7; 32],
@@ -38,7 +38,7 @@ fn a_sealed_object_with_a_changed_byte_or_another_name_is_rejected() {
 }
 
 #[test]
-fn an_invalid_store_url_is_refused_without_being_quoted() {
+fn an_invalid_store_url_is_refused_without_repeating_it_in_the_error() {
     for good in [
         "/backups",
         "file:///my backups",
@@ -97,7 +97,7 @@ async fn a_store_opens_only_if_it_exists_and_belongs_to_this_cluster() {
 }
 
 #[tokio::test]
-async fn store_keys_can_be_rotated_but_a_lost_key_is_never_replaced() {
+async fn encryption_keys_can_be_rotated_but_a_lost_key_is_never_replaced() {
     let bed = Testbed::new().await;
     let (backup, old) = (
         bed.back_up(1, "", &pages(1..3)).await,
@@ -192,7 +192,7 @@ async fn only_new_pages_are_stored_and_only_unreachable_ones_deleted() {
 }
 
 #[tokio::test]
-async fn a_lost_map_or_manifest_is_reported_and_does_not_stop_the_collection() {
+async fn a_missing_page_map_or_manifest_is_reported_and_does_not_stop_garbage_collection() {
     for fault in ["missing", "flipped", "manifest"] {
         let bed = Testbed::new().await;
         let base = now_ms() / 1000;
@@ -225,7 +225,7 @@ async fn a_lost_map_or_manifest_is_reported_and_does_not_stop_the_collection() {
 }
 
 #[tokio::test]
-async fn the_log_of_the_oldest_backup_stays_while_its_map_or_manifest_is_lost() {
+async fn binlogs_of_the_oldest_backup_are_kept_while_its_page_map_or_manifest_is_missing() {
     for fault in ["map", "manifest"] {
         let bed = Testbed::new().await;
         let base = now_ms() / 1000;
@@ -288,7 +288,7 @@ async fn pause_after(mut reads: usize, work: &mut (impl Future + Unpin)) -> bool
 }
 
 #[tokio::test]
-async fn a_backup_is_usable_without_its_list_of_packs() {
+async fn a_backup_is_usable_without_the_list_of_its_data_files() {
     let bed = Testbed::new().await;
     let backup = bed.back_up(1, "", &pages(1..9)).await;
     let (list, packs) = (
@@ -309,7 +309,7 @@ async fn a_backup_is_usable_without_its_list_of_packs() {
 }
 
 #[tokio::test]
-async fn a_backup_whose_packs_were_collected_gets_no_manifest() {
+async fn a_backup_cannot_be_finished_after_its_data_files_were_garbage_collected() {
     let bed = Testbed::new().await;
     let ((in_time, _), (late, _)) = (bed.pack(&pages([1])).await, bed.pack(&pages([2])).await);
     assert_eq!(bed.collect(0, 0).await.unwrap().marked, 2);
@@ -326,7 +326,7 @@ async fn a_backup_whose_packs_were_collected_gets_no_manifest() {
 }
 
 #[tokio::test]
-async fn a_lost_pack_is_reported_and_avoided_by_restores_and_later_backups() {
+async fn a_missing_or_corrupt_data_file_is_reported_and_avoided_by_restores_and_later_backups() {
     for fault in ["missing", "cut", "flipped", "foreign"] {
         let bed = Testbed::new().await;
         let (good, bad) = (
@@ -357,7 +357,7 @@ async fn a_lost_pack_is_reported_and_avoided_by_restores_and_later_backups() {
 }
 
 #[tokio::test]
-async fn check_finds_a_deleted_manifest_and_a_map_with_paths_outside_the_data_directory() {
+async fn a_store_check_reports_a_deleted_manifest_and_file_paths_outside_the_data_directory() {
     let bed = Testbed::new().await;
     bed.back_up(1, "", &[]).await;
     fs::remove_file(bed.path(&bed.prefix.manifest_name("at1").unwrap())).unwrap();
@@ -406,7 +406,7 @@ async fn the_last_topology_backup_of_each_recent_day_is_kept() {
 }
 
 #[tokio::test]
-async fn a_map_of_a_hundred_thousand_tables_is_stored_and_read() {
+async fn the_file_index_of_a_backup_with_a_hundred_thousand_tables_is_stored_and_read_back() {
     let bed = Testbed::new().await;
     let mut packer = bed.store.packer(&bed.prefix, "").await.unwrap();
     let places = packer.add(&pages([1]), PAGE);

@@ -16,7 +16,7 @@ async fn requests_that_are_no_longer_polled_do_not_block_the_store() {
 }
 
 #[tokio::test]
-async fn an_excerpt_has_only_the_segments_of_its_time_range_and_reports_gaps() {
+async fn reading_a_time_range_of_archived_binlogs_returns_only_its_segments_and_reports_gaps() {
     let bed = Testbed::new().await;
     let names = bed.archive(1, "", "A", 1..=90).await;
     fs::remove_file(bed.path(&names[4])).unwrap();

@@ -162,7 +162,7 @@ async fn an_archive_gap_is_reported_and_no_restore_crosses_it() {
 }
 
 #[tokio::test]
-async fn a_backup_taken_during_writes_is_used_only_for_targets_after_its_gtid_high() {
+async fn a_backup_taken_during_writes_is_used_only_for_restore_targets_after_its_last_gtid() {
     let bed = Testbed::new().await;
     let manifest = Manifest {
         gtid_high: set("A:1-15"),
@@ -179,7 +179,7 @@ async fn a_backup_taken_during_writes_is_used_only_for_targets_after_its_gtid_hi
 }
 
 #[tokio::test]
-async fn a_lineage_inherits_its_parents_history_only_up_to_its_start() {
+async fn a_restored_replica_set_inherits_the_earlier_backup_history_only_up_to_the_restore_point() {
     let mut bed = Testbed::new().await;
     bed.back_up(5, "A:1-5", &[]).await;
     bed.back_up(40, "A:1-40", &[]).await;
@@ -211,7 +211,7 @@ async fn a_lineage_inherits_its_parents_history_only_up_to_its_start() {
 }
 
 #[tokio::test]
-async fn a_lineage_that_starts_without_data_leaves_its_parent_restorable() {
+async fn a_replica_set_that_starts_again_empty_leaves_its_earlier_backups_restorable() {
     let mut bed = Testbed::new().await;
     bed.back_up(5, "A:1-5", &[]).await;
     bed.archive(1, "", "A", 1..=50).await;
@@ -297,7 +297,7 @@ async fn no_restore_crosses_a_divergence_of_archive_and_primary() {
 }
 
 #[tokio::test]
-async fn a_restore_into_the_third_of_six_epochs_has_only_the_kept_transactions() {
+async fn a_restore_to_a_point_between_failovers_omits_the_transactions_they_discarded() {
     let bed = Testbed::new().await;
     bed.back_up(1, "A:1", &[]).await;
     for epoch in 1..=6 {
@@ -336,7 +336,7 @@ async fn a_restore_uses_an_older_backup_if_the_nearest_was_deleted_and_fails_if_
 }
 
 #[tokio::test]
-async fn a_reader_gets_its_missing_segments_or_an_error_that_names_the_gap() {
+async fn a_binlog_reader_gets_the_archived_segments_it_lacks_or_an_error_that_names_the_gap() {
     let bed = Testbed::new().await;
     let names = bed.archive(1, "", "A", 1..=50).await;
     let (have, wanted) = (set("A:1-15,B:7"), set("A:16-35"));
@@ -376,7 +376,7 @@ async fn a_statement_search_reads_only_as_far_back_as_needed() {
 }
 
 #[tokio::test]
-async fn a_plan_names_the_nearest_application_writes_and_skips_probes() {
+async fn a_restore_plan_names_the_application_writes_nearest_its_target_and_skips_health_checks() {
     let bed = Testbed::new().await;
     // The last write before the target is in the base backup, so none of the plan's segments has it.
     bed.back_up(20, "A:1-20", &[]).await;

@@ -228,7 +228,7 @@ async fn a_server_certificate_needs_the_coordinator_role_and_the_right_host_name
 }
 
 #[tokio::test]
-async fn a_daemon_connects_with_its_last_usable_certificate() {
+async fn a_daemon_keeps_connecting_with_its_last_usable_certificate() {
     let ca = Ca::new();
     let mut server = Server::start(coordinator(&ca), &[&ca], Limits::default()).await;
     let files = server.client("a", &ca.leaf("agent", "old", &[], 3_600), &[&ca]);

@@ -76,7 +76,7 @@ mod tests {
     }
 
     #[test]
-    fn the_order_of_writing_servers_must_match_the_order_of_primaries() {
+    fn servers_must_accept_writes_in_the_order_in_which_they_became_primary() {
         let moved = [("a", 0, 1), ("a", 1, 5), ("b", 3, 4), ("b", 5, 6)];
         assert!(check_names(&moved, &["a", "b"]));
         assert!(check_names(&moved, &["a", "c", "b"]));

@@ -127,7 +127,7 @@ mod tests {
     }
 
     #[test]
-    fn the_checker_detects_sabotaged_routing_snapshots() {
+    fn the_checker_detects_deliberately_corrupted_routing_snapshots() {
         for (sabotage, words) in [
             (Sabotage::OmitShard, "do not cover the key range"),
             (Sabotage::MisplaceShard, "on the wrong replica set"),

@@ -19,7 +19,7 @@ fn transfers_stay_atomic_under_faults_and_in_restores() {
 }
 
 #[test]
-fn the_runs_cover_unknown_outcomes_agent_recovery_snapshots_and_restores() {
+fn simulations_cover_unknown_commit_outcomes_agent_recovery_snapshots_and_restores() {
     let all = Vec::from_iter((1..=100).map(|it| tell(&Plan::of(it, None)).seen));
     let counts: [fn(&Seen) -> usize; 6] = [
         |it| it.committed,
@@ -34,7 +34,7 @@ fn the_runs_cover_unknown_outcomes_agent_recovery_snapshots_and_restores() {
 }
 
 #[test]
-fn each_sabotage_is_detected_by_its_check() {
+fn each_injected_bug_is_detected_by_the_expected_check() {
     for (sabotage, check) in [
         (Sabotage::BelievesAnyPrimary, "1:"),
         (Sabotage::RollsBackWhenUnsure, "1:"),

@@ -50,7 +50,7 @@ fn changing_the_durability_policy_loses_no_acknowledged_write() {
 /// Each sabotage breaks one rule. A checker that missed it would also miss a real bug.
 #[test]
 #[ignore = "make long SUITE=sim"]
-fn each_sabotage_is_detected_by_a_checker() {
+fn each_injected_bug_is_detected_by_a_checker() {
     let unsafe_only = |violation: &str| !violation.contains("after the faults ended");
     let stuck = |violation: &str| violation.contains("still applying");
     for (sabotage, focus, wanted) in [
@@ -116,7 +116,7 @@ fn slow_hosts_and_links_cause_no_failover() {
 
 /// A lost host is removed from the ackers whether or not its mysqld is alive, and all the usual checks pass.
 #[test]
-fn a_lost_host_is_locked_out_and_removed_from_the_ackers() {
+fn an_unreachable_host_is_barred_from_replicating_and_removed_from_the_semi_sync_replicas() {
     SEEDS.hold(1, with(Focus::HostLoss));
     let locked_out = seen(Focus::HostLoss, |seen| seen.locked_out);
     assert!(locked_out >= 5, "{locked_out} ackers were locked out");
@@ -124,7 +124,7 @@ fn a_lost_host_is_locked_out_and_removed_from_the_ackers() {
 
 /// A deleted tablet acknowledges nothing, although its mysqld keeps running. It rejoins as a new tablet.
 #[test]
-fn a_deleted_tablet_acknowledges_nothing() {
+fn a_deleted_tablet_sends_no_semi_sync_acknowledgements() {
     SEEDS.hold(2, with(Focus::Deletion));
     let deleted = seen(Focus::Deletion, |seen| seen.deleted);
     assert!(deleted >= 5, "{deleted} tablets were deleted");
@@ -144,7 +144,7 @@ fn a_direct_write_on_a_replica_never_reaches_a_primary() {
 
 /// An rdonly tablet takes no part in acknowledgements or failovers, whichever faults occur.
 #[test]
-fn an_rdonly_tablet_is_never_an_acker() {
+fn an_rdonly_tablet_never_acts_as_a_semi_sync_replica() {
     SEEDS.hold(1, |seed| Plan {
         read_only: true,
         ..Plan::of(seed)
@@ -153,13 +153,13 @@ fn an_rdonly_tablet_is_never_an_acker() {
 
 /// An acker's host comes back empty under the same alias. Failovers must not rely on it until it has caught up.
 #[test]
-fn a_reinstalled_host_is_not_trusted_until_it_has_caught_up() {
+fn failovers_do_not_rely_on_a_reinstalled_host_until_it_has_caught_up() {
     SEEDS.hold(2, with(Focus::Reinstallation));
 }
 
 /// Idle clients whose locks block the applier never disconnect, so agents must kill them for a failover to end.
 #[test]
-fn idle_readers_block_no_failover() {
+fn idle_clients_that_hold_locks_on_a_replica_do_not_block_a_failover() {
     runs::hold(1..=FOCUS_SEEDS, with(Focus::Readers));
     let plan = |seed| Plan {
         sabotage: Some(Sabotage::SpareReaders),
@@ -172,7 +172,7 @@ fn idle_readers_block_no_failover() {
 
 /// Overload is a reason for an alert, but not for a failover.
 #[test]
-fn an_overloaded_primary_is_not_deposed() {
+fn an_overloaded_primary_causes_no_failover() {
     for seed in 1..=50 {
         let outcome = tell(&with(Focus::Saturation)(seed));
         assert_eq!(outcome.violation, None, "seed {seed}");

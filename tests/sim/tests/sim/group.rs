@@ -37,7 +37,7 @@ fn another_member_takes_over_when_the_leaders_disk_hangs() {
 /// Each sabotage breaks one rule that the members rely on. A checker that missed it would also miss a real bug.
 #[test]
 #[ignore = "make long SUITE=sim"]
-fn each_sabotage_is_detected_by_a_checker() {
+fn each_injected_bug_is_detected_by_a_checker() {
     // Only safety violations count: a group that is stuck would be noticed even without a checker.
     let unsafe_only = |violation: &str| !violation.contains("after the faults ended");
     for sabotage in Sabotage::ALL {

@@ -32,7 +32,7 @@ fn reshardings_splits_and_merges_lose_nothing_under_faults() {
 }
 
 #[test]
-fn moves_lose_nothing_under_faults() {
+fn move_workflows_lose_no_data_under_faults() {
     for scenario in MOVES {
         SEEDS.hold(3, |seed| Plan::of(seed).running(scenario));
     }
@@ -45,7 +45,7 @@ fn seeds_that_once_failed_now_pass() {
 }
 
 #[test]
-fn the_runs_cover_switches_faults_under_lock_stale_routing_and_cancellation() {
+fn simulations_cover_cut_overs_faults_while_tables_are_locked_stale_routing_and_cancellation() {
     let all = Vec::from_iter((1..=100).map(|it| tell(&Plan::of(it)).seen));
     let sum = |count: fn(&Seen) -> usize| all.iter().map(count).sum::<usize>();
     assert!(
@@ -60,7 +60,7 @@ fn the_runs_cover_switches_faults_under_lock_stale_routing_and_cancellation() {
 }
 
 #[test]
-fn each_sabotage_is_detected_by_its_check() {
+fn each_injected_bug_is_detected_by_the_expected_check() {
     for (sabotage, check) in [
         (Sabotage::DeletesFromOneShard, "1:"),
         (Sabotage::ReadsUnacknowledged, "1:"),
@@ -81,7 +81,7 @@ fn each_sabotage_is_detected_by_its_check() {
 }
 
 #[test]
-fn resharding_and_move_runs_cover_cut_overs_faults_under_lock_and_stale_routing() {
+fn resharding_and_move_simulations_cover_cut_overs_faults_while_locked_and_stale_routing() {
     for scenario in [RESHARDINGS, MOVES].concat() {
         let all = Vec::from_iter((1..=20).map(|it| tell(&Plan::of(it).running(scenario)).seen));
         let sum = |count: fn(&Seen) -> usize| all.iter().map(count).sum::<usize>();
@@ -102,7 +102,7 @@ fn resharding_and_move_runs_cover_cut_overs_faults_under_lock_and_stale_routing(
 }
 
 #[test]
-fn each_broken_rule_of_a_resharding_or_move_is_noticed() {
+fn each_bug_injected_into_a_resharding_or_move_is_detected() {
     use {Sabotage::*, Scenario::*};
     for (scenario, sabotage, check) in [
         (Resharding, DeletesFromOneShard, "1:"),

@@ -75,7 +75,7 @@ fn every_tablet_creates_the_other_tablets_accounts_once_per_mysqld_run() {
 
 /// Without the update, a deleted tablet could be a write's only acker, and a failover would not ask it.
 #[test]
-fn a_primary_does_not_open_before_its_replication_accounts_are_updated() {
+fn a_primary_accepts_no_writes_before_its_replication_accounts_are_updated() {
     let mut host = primary();
     host.order(5, primary_goal());
     host.desired.replicas = accounts(&[101, 102]);
@@ -93,7 +93,7 @@ fn a_primary_does_not_open_before_its_replication_accounts_are_updated() {
 }
 
 #[test]
-fn a_lock_out_is_claimed_only_after_it_is_persisted_and_only_in_the_same_mysqld_run() {
+fn a_replica_account_lock_is_reported_only_once_persisted_and_only_until_mysqld_restarts() {
     let mut host = primary();
     host.desired.generation = Generation(21);
     host.desired.goal = refusing(&[102]);

@@ -242,7 +242,7 @@ fn without_a_coordinator_working_replication_is_not_stopped() {
 }
 
 #[test]
-fn without_a_coordinator_an_open_primary_stays_open_but_a_closed_one_is_not_opened() {
+fn without_a_coordinator_a_writable_primary_stays_writable_and_a_read_only_one_read_only() {
     check_all(vec![
         ("open since before", Host::primary, |_| {}, None, ""),
         (
@@ -309,7 +309,7 @@ fn without_a_coordinator_an_open_primary_stays_open_but_a_closed_one_is_not_open
 }
 
 #[test]
-fn without_a_coordinator_transitional_goals_are_not_resumed() {
+fn without_a_coordinator_an_unfinished_role_change_is_not_resumed() {
     for goal in [
         Goal::Standby,
         Goal::Demote { grace_ms: 0 },

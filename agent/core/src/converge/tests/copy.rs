@@ -30,7 +30,7 @@ fn refused(h: &mut Host) {
 
 /// An acker may hold the only copy of a write. Also, commits would wait for it, and the clone would wait for them.
 #[test]
-fn an_acker_is_not_cloned() {
+fn a_semi_sync_replica_is_not_overwritten_by_a_clone() {
     check_all(vec![
         (
             "refused for good",
@@ -61,7 +61,7 @@ fn an_acker_is_not_cloned() {
 
 /// Failovers already ignore this acker, so a clone loses nothing. With two tablets, no other could acknowledge.
 #[test]
-fn an_acker_that_has_lost_its_data_is_cloned() {
+fn a_semi_sync_replica_that_has_lost_its_data_is_rebuilt_by_a_clone() {
     let mut host = Host::replica();
     refused(&mut host);
     host.now_ms += 60_000;

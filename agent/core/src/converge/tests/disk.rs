@@ -102,7 +102,7 @@ fn a_replica_that_hangs_for_long_is_killed() {
 }
 
 #[test]
-fn fencing_kills_a_hanging_mysqld_and_persists_the_fence_once_it_is_down() {
+fn fencing_kills_a_hanging_mysqld_and_is_recorded_on_disk_once_mysqld_is_down() {
     check_all(vec![
         (
             "what is down is written down",

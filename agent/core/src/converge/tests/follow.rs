@@ -64,7 +64,7 @@ impl Host {
 }
 
 #[test]
-fn a_following_tablet_stays_read_only_and_never_applies_a_transaction_twice() {
+fn a_tablet_importing_an_external_server_stays_read_only_and_applies_nothing_twice() {
     let rows: [(Change, &str); 10] = [
         (|h| h.server().super_read_only = false, "close-server"),
         (|h| h.server().wait_sessions = 1, "kill-mysqld"),
@@ -99,7 +99,7 @@ fn a_following_tablet_stays_read_only_and_never_applies_a_transaction_twice() {
 }
 
 #[test]
-fn a_tablet_is_caught_up_only_if_the_old_server_is_read_only_and_fully_applied() {
+fn an_import_is_caught_up_only_if_the_source_is_read_only_and_all_its_writes_are_applied() {
     let rows: [(Change, Option<&str>); 6] = [
         (|_| {}, None),
         (|h| h.old().read_only = false, Some("still accepts writes")),

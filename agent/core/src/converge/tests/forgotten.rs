@@ -86,7 +86,7 @@ fn a_replica_has_caught_up_once_it_has_all_that_the_source_had_executed() {
 }
 
 #[test]
-fn opening_as_primary_marks_a_tablet_as_having_all_its_acknowledged_writes() {
+fn becoming_a_writable_primary_clears_the_flag_that_acknowledged_writes_may_be_missing() {
     let mut host = Host::primary();
     host.persisted.replaced = true;
     host.persisted.apply(&Record::Opened {
@@ -96,7 +96,7 @@ fn opening_as_primary_marks_a_tablet_as_having_all_its_acknowledged_writes() {
 }
 
 #[test]
-fn a_new_tablet_counts_as_intact_while_its_replica_set_has_had_no_primary() {
+fn a_new_tablet_lacks_no_acknowledged_writes_if_its_replica_set_never_had_a_primary() {
     let mut host = Host::replica();
     host.down();
     host.persisted = Persisted::unknown();
@@ -110,7 +110,7 @@ fn a_new_tablet_counts_as_intact_while_its_replica_set_has_had_no_primary() {
 
 /// This happens, for example, if the data volume is replaced by an older snapshot.
 #[test]
-fn data_replaced_by_an_older_copy_are_recorded_as_in_doubt() {
+fn a_tablet_reverted_to_older_data_records_that_it_may_lack_acknowledged_writes() {
     let mut host = Host::replica();
     host.memory.look(&host.observed, host.now_ms);
     let executed = host.server().executed.clone();
@@ -129,7 +129,7 @@ fn data_replaced_by_an_older_copy_are_recorded_as_in_doubt() {
 
 /// After a disk failure, the file system may be repaired and remounted without the unsynced writes.
 #[test]
-fn an_acker_with_a_failing_disk_is_recorded_as_in_doubt() {
+fn a_semi_sync_replica_with_a_failing_disk_records_that_it_may_lack_acknowledged_writes() {
     let doubt = || Do(Action::Persist(Record::InDoubt));
     check_all(vec![
         ("while it replicates", Host::replica, fails, doubt()),

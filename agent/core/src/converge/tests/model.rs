@@ -183,7 +183,7 @@ fn a_fenced_primary_returns_as_replica() {
 }
 
 #[test]
-fn a_demoted_primary_reopens_when_the_switchover_is_rolled_back() {
+fn a_demoted_primary_accepts_writes_again_when_the_switchover_is_rolled_back() {
     let mut host = Host::primary();
     host.order(4, Goal::Demote { grace_ms: 100 });
     assert_eq!(host.run(), ["close-for-demotion"]);

@@ -33,7 +33,7 @@ fn is_acker(h: &mut Host) {
 }
 
 #[test]
-fn a_replica_that_is_no_acker_lets_the_ackers_connect_first() {
+fn an_asynchronous_replica_lets_semi_sync_replicas_connect_to_a_new_primary_first() {
     check_all(vec![
         ("at first", handed_over, |_| {}, Rest),
         (

@@ -71,7 +71,7 @@ fn a_new_primary_begins_a_new_binary_log() {
 }
 
 #[test]
-fn a_promotion_takes_its_steps_in_a_safe_order() {
+fn a_promotion_first_stops_the_io_thread_and_then_takes_its_remaining_steps_in_order() {
     check_all(vec![
         (
             "revoke first",
@@ -122,7 +122,7 @@ fn a_promotion_takes_its_steps_in_a_safe_order() {
 }
 
 #[test]
-fn an_open_primary_takes_the_expected_action_in_each_situation() {
+fn a_writable_primary_is_left_alone_when_healthy_and_not_restarted_by_its_agent_alone() {
     check_all(vec![
         ("open", Host::primary, |_| {}, Rest),
         (
@@ -203,7 +203,7 @@ fn restart(incarnation: u64) -> Goal {
 }
 
 #[test]
-fn a_demotion_lets_transactions_finish_and_then_closes_the_server() {
+fn a_demotion_lets_transactions_finish_and_then_makes_the_server_read_only() {
     check_all(vec![
         (
             "transactions may end",
@@ -302,7 +302,7 @@ fn schema_changes_run_once() {
 }
 
 #[test]
-fn a_generation_is_persisted_before_a_demotion_and_otherwise_when_idle() {
+fn the_desired_states_version_is_persisted_before_a_demotion_and_otherwise_when_idle() {
     let promise = |epoch| {
         Do(Action::Persist(Record::Promise {
             epoch: Epoch(epoch),
@@ -327,7 +327,7 @@ fn a_generation_is_persisted_before_a_demotion_and_otherwise_when_idle() {
 
 /// The acknowledged write that the coordinator asks for must be made anew for each desired state.
 #[test]
-fn a_confirmation_row_counts_only_for_the_desired_state_that_requested_it() {
+fn a_test_write_confirms_the_primary_only_for_the_desired_state_that_requested_it() {
     let mut goal = primary_goal();
     if let Goal::Primary { confirm, .. } = &mut goal {
         *confirm = true;
@@ -370,7 +370,7 @@ fn a_confirmation_row_counts_only_for_the_desired_state_that_requested_it() {
 
 /// An acker that is told to stop acknowledging persists the order before it reports having stopped.
 #[test]
-fn an_acker_reports_stopped_only_after_persisting_the_order_and_stopping_its_io_thread() {
+fn a_replica_reports_that_acks_stopped_only_after_persisting_that_and_stopping_its_io_thread() {
     let mut host = Host::replica();
     host.desired.generation = Generation(21);
     host.desired.goal = Goal::Revoke;

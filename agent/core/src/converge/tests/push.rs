@@ -44,7 +44,7 @@ fn stuck() -> Host {
 }
 
 #[test]
-fn one_row_is_written_per_acker_connection_to_release_waiting_commits() {
+fn one_dummy_row_is_written_per_semi_sync_connection_to_release_waiting_commits() {
     let mut host = stuck();
     pass(&mut host, 900);
     check("an acknowledgement takes its time", &Rest, &host);
@@ -74,7 +74,7 @@ fn one_row_is_written_per_acker_connection_to_release_waiting_commits() {
 }
 
 #[test]
-fn no_extra_row_is_written_while_commits_are_being_acknowledged() {
+fn no_dummy_row_is_written_while_commits_are_being_acknowledged() {
     let mut host = stuck();
     for number in 6..20 {
         host.server().executed = set(&format!("A:1-10,B:1-{number}"));
@@ -90,7 +90,7 @@ fn no_extra_row_is_written_while_commits_are_being_acknowledged() {
 }
 
 #[test]
-fn the_extra_row_is_written_again_after_a_failure_or_a_mysqld_restart() {
+fn the_dummy_row_that_releases_waiting_commits_is_rewritten_after_a_failure_or_restart() {
     let mut host = stuck();
     pass(&mut host, 1_000);
     pushed(&mut host, 30);
@@ -126,7 +126,7 @@ fn the_extra_row_is_written_again_after_a_failure_or_a_mysqld_restart() {
 
 /// While the epoch's first write waits for an ack, applications cannot write, so none of their acks releases it.
 #[test]
-fn an_extra_row_is_written_if_the_epochs_first_row_is_not_acknowledged() {
+fn a_dummy_row_is_written_if_a_new_primarys_first_write_is_not_acknowledged() {
     let mut host = stuck();
     host.server().read_only = true;
     if let Some(primaryship) = &mut host.persisted.primaryship {

@@ -96,7 +96,7 @@ fn put_at_risk(h: &mut Host) {
 }
 
 #[test]
-fn a_replica_with_a_stuck_applier_is_cloned_only_if_it_is_no_acker() {
+fn a_replica_with_a_stuck_applier_is_rebuilt_by_a_clone_only_if_it_is_not_semi_sync() {
     check_all(vec![
         (
             "an error may heal",
@@ -165,7 +165,7 @@ fn damaged(h: &mut Host) {
 }
 
 #[test]
-fn an_acker_fetches_a_damaged_relay_log_again() {
+fn a_semi_sync_replica_fetches_a_damaged_relay_log_again() {
     check_all(vec![
         (
             "first it records the loss",
@@ -220,7 +220,7 @@ fn an_applier_that_makes_progress_is_not_stuck() {
 }
 
 #[test]
-fn the_risk_to_the_relay_log_is_persisted_before_the_source_is_changed() {
+fn a_replica_records_that_its_relay_log_may_be_discarded_before_changing_its_source() {
     check_all(vec![
         (
             "elsewhere, applier off, and nothing in the relay log",
@@ -275,7 +275,7 @@ fn the_risk_to_the_relay_log_is_persisted_before_the_source_is_changed() {
 }
 
 #[test]
-fn a_relay_log_at_risk_counts_as_lost_until_it_is_seen_to_be_intact() {
+fn a_relay_log_that_may_have_been_discarded_counts_as_lost_until_it_is_seen_intact() {
     check_all(vec![
         (
             "it is still there",

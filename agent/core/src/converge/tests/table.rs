@@ -38,7 +38,7 @@ fn kill() -> Expect {
 }
 
 #[test]
-fn the_promise_for_a_new_epoch_is_persisted_before_any_other_action() {
+fn a_new_failover_epoch_is_persisted_before_any_other_action() {
     for goal in [
         Goal::Standby,
         Goal::Revoke,
@@ -67,7 +67,7 @@ fn the_promise_for_a_new_epoch_is_persisted_before_any_other_action() {
 }
 
 #[test]
-fn revoking_stops_the_io_thread_whatever_state_it_shows() {
+fn a_request_to_stop_acknowledging_stops_the_io_thread_whatever_state_it_shows() {
     check_all(vec![
         (
             "running thread",
@@ -115,7 +115,7 @@ fn revoking_stops_the_io_thread_whatever_state_it_shows() {
 }
 
 #[test]
-fn revoking_handles_a_stopped_applier_and_an_unresponsive_mysqld() {
+fn a_request_to_stop_acknowledging_copes_with_a_stopped_applier_and_a_hanging_mysqld() {
     check_all(vec![
         (
             "applier goes on",
@@ -173,7 +173,7 @@ fn marked(h: &mut Host) {
 }
 
 #[test]
-fn fencing_starts_by_writing_the_marker_for_the_current_epoch() {
+fn fencing_starts_by_writing_a_fence_file_with_the_current_epoch() {
     check_all(vec![
         (
             "marker first",
@@ -377,7 +377,7 @@ fn a_connected_replica_gets_the_desired_semi_sync_setting() {
 }
 
 #[test]
-fn a_replica_takes_the_expected_action_for_each_replication_problem() {
+fn a_replica_reacts_to_replication_problems_such_as_an_applier_stalled_by_semi_sync() {
     check_all(vec![
         (
             "source-side semi-sync stalls the applier",
@@ -513,7 +513,7 @@ fn a_former_primary_that_still_runs_is_made_read_only_or_killed() {
 }
 
 #[test]
-fn a_claim_is_reported_only_when_the_observed_state_proves_it() {
+fn a_failover_step_is_reported_as_done_only_when_the_observed_state_proves_it() {
     let mut host = Host::replica();
     host.order(5, Goal::Revoke);
     host.memory.io_stopped = Some((Epoch(5), Incarnation(7)));

@@ -411,7 +411,7 @@ mod tests {
     }
 
     #[test]
-    fn a_suspect_row_is_a_fault_only_if_the_locking_reads_confirm_it() {
+    fn a_lookup_table_mismatch_is_reported_only_if_locking_reads_confirm_it() {
         use Problem::*;
         let (unique, shared) = (
             check("lookup_unique", "utf8mb4_bin"),

@@ -88,7 +88,7 @@ mod tests {
     }
 
     #[test]
-    fn estimates_are_read_in_any_character_set() {
+    fn explain_row_estimates_are_parsed_in_any_character_set() {
         let estimate = |id: &str, rows: Option<&str>, filtered: Option<&str>| {
             let mut row = vec![None; 12];
             (row[0], row[9], row[10]) = (

@@ -41,7 +41,7 @@ const NEST: Pass = pass("nest", Text(nest));
 const FINISH: Pass = pass("finish", Text(|_| planned(Route::Anywhere)));
 
 #[test]
-fn names_are_unique_and_options_name_existing_passes() {
+fn planner_pass_names_are_unique_and_pass_options_refer_to_existing_passes() {
     let count = |name| PASSES.iter().filter(|it| it.name == name).count();
     for pass in PASSES {
         assert_eq!(count(pass.name), 1, "{}", pass.name);
@@ -56,7 +56,7 @@ fn names_are_unique_and_options_name_existing_passes() {
 }
 
 #[test]
-fn a_plan_names_the_passes_that_acted() {
+fn a_plan_lists_the_planner_passes_that_produced_it() {
     for (sql, passes) in [
         ("SELECT 1", "no_tables"),
         ("SELECT * FROM customer WHERE id = 1", "target"),
@@ -103,7 +103,7 @@ fn the_rewrite_limit_counts_depth_and_not_the_number_of_nested_statements() {
 }
 
 #[test]
-fn options_decide_which_texts_a_pass_gets() {
+fn a_planner_pass_runs_only_on_the_statements_that_its_options_allow() {
     const REFUSE: Pass = pass("refuse", Text(|_| construct("this")));
     let run = |passes: &[Pass]| run(passes, "SELECT 1");
     assert_eq!(
@@ -129,7 +129,7 @@ fn query(expression: &str) -> Query {
 }
 
 #[test]
-fn stored_answers_are_matched_to_planner_questions_regardless_of_order() {
+fn prefetched_query_results_are_matched_to_the_planners_requests_in_any_order() {
     let row = |value: &str| vec![vec![Vec::from(value)]];
     let mut answers = Answers::default();
     for (expression, value) in [("@b", "2"), ("UUID()", "x"), ("@a", "1"), ("UUID()", "y")] {

@@ -195,7 +195,7 @@ fn show(plan: &Plan) -> String {
 }
 
 #[test]
-fn writes_produce_the_expected_planner_questions_and_steps() {
+fn sharded_writes_are_planned_into_the_preliminary_reads_and_steps_in_the_case_file() {
     check_cases("sharding-writes.case", |input| {
         let (answers, sql): (Vec<_>, Vec<_>) = input.lines().partition(|it| it.starts_with('='));
         describe(&sql.join("\n"), &answers)

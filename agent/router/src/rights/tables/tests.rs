@@ -174,7 +174,7 @@ const REFUSED: &[(&str, &str)] = &[
 ];
 
 #[test]
-fn other_tables_and_other_rights_are_refused() {
+fn statements_on_tables_or_with_privileges_that_were_not_granted_are_refused() {
     for (sql, words) in REFUSED {
         let found = refusal(&ann(), sql);
         assert!(found.contains(words), "{sql}: {found}");

@@ -54,7 +54,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_reader_gets_the_rows_and_the_ddl_of_its_tables() {
+    fn a_stream_client_gets_the_rows_and_ddl_of_the_tables_granted_to_it() {
         let mut user = User::of_keyspace(&"shop".parse().unwrap());
         let grant = (
             "shop.Orders".parse().unwrap(),

@@ -95,7 +95,7 @@ mod tests {
     use crate::stream::moved::tests::{gtids, handover};
 
     #[test]
-    fn the_new_replica_set_is_read_only_after_the_switch() {
+    fn the_target_replica_set_of_a_move_is_streamed_only_after_the_cutover() {
         let (a, b): (ReplicaSetName, ReplicaSetName) = ("a".parse().unwrap(), "b".parse().unwrap());
         let mut read_order = ReadOrder {
             present: [a.clone(), b.clone()].into(),
@@ -120,7 +120,7 @@ mod tests {
     }
 
     #[test]
-    fn a_client_that_began_after_a_move_does_not_get_the_old_log() {
+    fn a_stream_that_began_after_a_data_move_skips_the_old_replica_sets_binlog() {
         let whole = Handover {
             are_last: true,
             ..handover()

@@ -304,7 +304,7 @@ mod tests {
     }
 
     #[test]
-    fn minimal_images_are_merged() {
+    fn minimal_binlog_row_images_are_merged_into_the_cached_row() {
         let recent = &mut RecentRows::default();
         take(recent, "s$b", INSERT, &[(1, "new")]).unwrap();
         // The before image has only the key, and the after image only the last column.
@@ -335,7 +335,7 @@ mod tests {
     }
 
     #[test]
-    fn a_needed_row_that_exceeded_the_memory_limit_is_an_error() {
+    fn needing_a_row_that_was_too_large_to_cache_is_an_error() {
         let recent = &mut RecentRows::default();
         take(recent, "s$b", INSERT, &[(1, &"x".repeat(ROW_BYTES_MAX))]).unwrap();
         assert_eq!(take(recent, "s$a", DELETE, &[(1, "old")]), Err(Forgotten));

@@ -17,7 +17,7 @@ async fn session(bed: &Testbed) -> Conn {
 }
 
 #[tokio::test]
-async fn writes_that_read_rows_behave_as_on_one_server() {
+async fn sharded_writes_that_must_read_rows_first_behave_as_on_one_server() {
     let mut bed = Testbed::start().await;
     bed.same(&[
         "CREATE TABLE sample (id BIGINT PRIMARY KEY, b MEDIUMBLOB)",

@@ -9,7 +9,7 @@ use super::{Testbed, metric, number, run};
 
 /// A write and a prepared read wait for a shard's primary, while the shard moves to the other replica set.
 #[tokio::test]
-async fn a_held_statement_runs_where_its_shard_has_moved() {
+async fn a_statement_waiting_while_its_shard_moves_runs_on_the_new_replica_set() {
     let mut bed = Testbed::start().await;
     let mut reader = Conn::new(bed.router.options("spread")).await.unwrap();
     let read = reader

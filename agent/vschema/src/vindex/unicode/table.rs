@@ -126,7 +126,7 @@ fn folded(text: &str) -> Vec<u8> {
 
 #[test]
 #[ignore = "needs VT_UNICODE_WEIGHTS: the folder of the weight tables"]
-fn every_character_and_sequence_has_its_weights() {
+fn unicode_collation_weights_match_the_source_tables_for_every_character_and_contraction() {
     let folder = std::env::var_os("VT_UNICODE_WEIGHTS")
         .expect("set VT_UNICODE_WEIGHTS to the folder of the weight tables");
     let read = |name| std::fs::read_to_string(Path::new(&folder).join(name)).unwrap();

@@ -141,7 +141,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn keys_spilled_to_a_file_are_all_returned_on_every_read() {
+    fn changed_row_keys_spilled_to_disk_are_all_returned_on_every_read() {
         let directory = tempfile::tempdir().unwrap();
         let mut keys = ChangedKeys::new(directory.path());
         let key = |number: usize| (number % 2, format!("_binary x'{number:0999}'"));

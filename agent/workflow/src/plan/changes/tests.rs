@@ -99,7 +99,7 @@ impl Log {
 }
 
 #[test]
-fn an_update_of_the_key_marks_both_the_old_and_the_new_key_for_copying() {
+fn a_primary_key_update_marks_both_the_old_and_the_new_row_for_copying() {
     let mut log = Log::new();
     log.commit(&[update("other", 8, 9), update("s", 1, 2)].concat())
         .unwrap();
@@ -108,7 +108,7 @@ fn an_update_of_the_key_marks_both_the_old_and_the_new_key_for_copying() {
 }
 
 #[test]
-fn only_the_engine_may_write_to_the_copy() {
+fn only_the_workflow_itself_may_write_to_its_target_table() {
     let mut log = Log::new();
     log.commit(&[update("vitrail$w7", 1, 1), update("copy", 1, 2)].concat())
         .unwrap();
@@ -124,7 +124,7 @@ fn only_the_engine_may_write_to_the_copy() {
 }
 
 #[test]
-fn an_xa_transactions_keys_count_at_commit_and_the_position_excludes_it_until_then() {
+fn an_xa_transaction_is_left_out_of_the_changed_rows_and_gtid_position_until_it_commits() {
     let mut log = Log::new();
     log.xa("a", 1, false);
     log.xa("b", 2, false);
@@ -141,7 +141,7 @@ fn an_xa_transactions_keys_count_at_commit_and_the_position_excludes_it_until_th
 }
 
 #[test]
-fn ddl_on_a_workflows_tables_stops_it_unless_it_is_its_own() {
+fn ddl_on_a_workflows_tables_stops_the_workflow_unless_the_workflow_issued_it() {
     let own = format!("{}RENAME TABLE s.t TO x.t", Mark::Switch.comment(7));
     for (sql, stops) in [
         ("TRUNCATE t", true),

@@ -198,7 +198,7 @@ mod tests {
     }
 
     #[test]
-    fn each_membership_step_brings_the_group_closer_to_its_records() {
+    fn each_membership_step_brings_the_raft_group_closer_to_the_desired_member_list() {
         use MemberChange::{AddLearner, AddVoter, Remove};
         use MembershipStep::{Change, Forget, HandOver, LeaveJoint, Nothing};
         let change = |changes: &[MemberChange]| Change(changes.to_vec());

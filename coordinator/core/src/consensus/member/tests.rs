@@ -359,7 +359,7 @@ fn a_leader_that_is_being_removed_transfers_leadership_first() {
 }
 
 #[test]
-fn a_member_stops_when_it_hears_of_a_successor_group_and_other_clusters_are_refused() {
+fn a_member_stops_if_a_restored_group_replaced_its_own_and_refuses_other_clusters_messages() {
     let mut world = World::new(3);
     let leader = world.leader();
     let told = (1..=3).find(|id| *id != leader).unwrap();
@@ -510,7 +510,7 @@ fn the_state_survives_log_compaction_and_a_restart() {
 }
 
 #[test]
-fn a_refusal_is_returned_to_its_caller() {
+fn a_rejected_raft_proposal_returns_its_error_to_the_caller() {
     let mut world = World::new(1);
     let leader = world.leader();
     let mut bad = nothing("bad");
@@ -525,7 +525,7 @@ fn a_refusal_is_returned_to_its_caller() {
 }
 
 #[test]
-fn the_format_grows_when_the_last_member_is_upgraded() {
+fn the_raft_log_format_version_is_raised_when_the_last_member_is_upgraded() {
     let mut world = World::new(0);
     world.old.extend(1..=3);
     for id in 1..=3 {
@@ -548,7 +548,7 @@ fn the_format_grows_when_the_last_member_is_upgraded() {
 }
 
 #[test]
-fn the_formats_of_a_member_are_unknown_while_it_is_down() {
+fn the_log_format_versions_that_a_member_supports_are_unknown_while_it_is_down() {
     let mut world = World::new(3);
     let leader = world.leader();
     let other = leader % 3 + 1;

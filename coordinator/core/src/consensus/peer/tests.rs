@@ -185,7 +185,7 @@ fn groups_of_one_three_and_five_elect_a_leader_and_replicate_entries() {
 }
 
 #[test]
-fn the_same_seed_gives_the_same_history() {
+fn the_same_random_seed_gives_the_same_raft_simulation_run() {
     let history = |seed| {
         let mut world = World::new(3, seed);
         let leader = world.leader();
@@ -442,7 +442,7 @@ fn a_second_membership_change_is_refused_as_busy_while_one_is_pending() {
 }
 
 #[test]
-fn leadership_is_handed_over() {
+fn raft_leadership_can_be_transferred_to_another_member() {
     let mut world = World::new(3, 19);
     let old = world.leader();
     let to = world

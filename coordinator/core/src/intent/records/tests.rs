@@ -209,7 +209,7 @@ fn a_forbidden_write_is_refused_with_advice_on_what_to_do_instead() {
 }
 
 #[test]
-fn a_conflict_names_the_record() {
+fn a_revision_conflict_error_names_the_conflicting_record() {
     let state = shop();
     let changes = [
         create(cell("zone2")),
@@ -221,7 +221,7 @@ fn a_conflict_names_the_record() {
 }
 
 #[test]
-fn everything_but_vschema_tables_is_audited() {
+fn writes_to_all_records_except_vschema_tables_appear_in_the_audit_log() {
     let state = shop();
     let changes = [create(cell("zone2")), create(table("shop", "t", "{}"))];
     let command = write_records(&state, &changes, "r", NOW).unwrap();

@@ -176,7 +176,7 @@ fn names_of_internal_accounts_are_refused() {
 }
 
 #[test]
-fn table_level_rights_are_validated_and_need_a_newer_format() {
+fn table_level_privileges_are_validated_and_need_a_newer_raft_log_format() {
     let mut state = state();
     for (place, rights, words) in [
         ("shop.orders", "admin", "admin cannot be granted"),

@@ -403,7 +403,7 @@ fn only_allowed_changes_of_phase_and_epoch_are_accepted() {
 }
 
 #[test]
-fn history_holds_finished_epochs_in_order() {
+fn the_failover_history_is_accepted_only_with_finished_epochs_in_ascending_order() {
     let finished = |epoch| FinishedEpoch {
         epoch: Epoch(epoch),
         primary: "zone1-100".parse().unwrap(),

@@ -338,7 +338,7 @@ fn a_newer_format_is_refused_with_an_error_that_names_its_version() {
 
 /// A member that knows only the first format would misread these records.
 #[test]
-fn records_that_the_first_format_cannot_express_are_encoded_in_a_newer_one() {
+fn records_that_log_format_one_cannot_express_are_encoded_in_a_newer_format() {
     let plain = ReplicaSet {
         name: "main".parse().unwrap(),
         epoch: Epoch(1),

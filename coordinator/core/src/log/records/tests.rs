@@ -3,7 +3,7 @@
 use super::*;
 
 #[test]
-fn keys_are_shown_by_kind_and_name() {
+fn topology_record_keys_are_displayed_as_kind_and_name() {
     let keyspace = || "shop".parse().unwrap();
     let cases = [
         (RecordKey::Cell("zone1".parse().unwrap()), "cell/zone1"),

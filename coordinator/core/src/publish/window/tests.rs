@@ -18,7 +18,7 @@ fn revisions(window: &Window, after: u64) -> Option<Vec<u64>> {
 }
 
 #[test]
-fn the_window_returns_all_changes_after_a_revision_or_none_if_some_were_dropped() {
+fn the_change_buffer_returns_all_changes_after_a_revision_or_none_if_some_were_dropped() {
     let mut window = Window::starting_at(Revision(5));
     assert_eq!(revisions(&window, 5), Some(vec![]));
     assert_eq!(revisions(&window, 4), None);
@@ -39,7 +39,7 @@ fn the_window_returns_all_changes_after_a_revision_or_none_if_some_were_dropped(
 }
 
 #[test]
-fn the_window_is_limited_by_count_and_by_bytes() {
+fn the_buffer_of_recent_changes_is_limited_by_count_and_by_bytes() {
     let mut window = Window::default();
     let last = ENTRIES_MAX as u64 + 10;
     for revision in 1..=last {
@@ -56,7 +56,7 @@ fn the_window_is_limited_by_count_and_by_bytes() {
 }
 
 #[test]
-fn a_following_window_copies_new_entries_or_is_replaced_after_a_gap() {
+fn a_mirror_of_the_change_buffer_copies_new_entries_or_is_replaced_after_a_gap() {
     let mut source = Window::default();
     let mut follower = Window::default();
     for revision in 1..=3 {

@@ -28,7 +28,7 @@ fn a_replica_set_is_deleted_only_when_it_has_no_shards_and_no_running_agents() {
 }
 
 #[test]
-fn a_deleted_replica_set_keeps_its_backups_and_its_name() {
+fn a_deleted_replica_set_keeps_its_backups_and_refuses_its_former_tablets() {
     let mut stage = Stage::proven();
     stage.later(DAY_MS);
     stage.pass(5_000, &[0, 1, 2]);

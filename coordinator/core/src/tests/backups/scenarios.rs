@@ -88,7 +88,7 @@ fn a_restore_whose_host_dies_begins_again_elsewhere() {
 }
 
 #[test]
-fn a_tablet_restore_is_refused_for_the_primary_and_for_a_needed_acker() {
+fn a_tablet_restore_is_refused_for_the_primary_and_for_a_required_semi_sync_replica() {
     let mut stage = Stage::proven();
     stage.report(2).amnesiac = true;
     stage.everybody_reports();

@@ -56,7 +56,7 @@ impl Stage {
 }
 
 #[test]
-fn shards_move_only_when_the_last_write_has_arrived() {
+fn shards_move_only_when_the_target_has_applied_the_sources_last_write() {
     let mut stage = Stage::handing_over();
     stage.has_applied("A:1-9");
     assert_eq!(stage.home(), "rs-0");
@@ -79,7 +79,7 @@ fn shards_move_only_when_the_last_write_has_arrived() {
 }
 
 #[test]
-fn an_abandoned_switch_of_a_move_cannot_succeed_later() {
+fn an_abandoned_cutover_of_a_shard_move_cannot_succeed_later() {
     let mut stage = Stage::handing_over();
     stage.closes("A:1-10");
     let order = stage.workflow().order;
@@ -94,7 +94,7 @@ fn an_abandoned_switch_of_a_move_cannot_succeed_later() {
 }
 
 #[test]
-fn a_move_ends_only_when_both_replica_sets_have_cleaned_up() {
+fn a_shard_move_ends_only_when_both_replica_sets_have_cleaned_up() {
     let mut stage = Stage::with_shop(2);
     for (range, to, why) in [
         ("80-", 1, "already"),
@@ -115,7 +115,7 @@ fn a_move_ends_only_when_both_replica_sets_have_cleaned_up() {
 }
 
 #[test]
-fn the_switch_of_a_move_gets_a_longer_timeout_when_many_tables_must_be_renamed() {
+fn the_cutover_of_a_shard_move_gets_a_longer_timeout_when_many_tables_must_be_renamed() {
     let mut stage = Stage::handing_over();
     stage.engine(0, false, |it| it.remaining_ms = Some(1_000));
     for (wait_ms, phase) in [(3_500, Phase::Switching), (8_000, Phase::Running)] {

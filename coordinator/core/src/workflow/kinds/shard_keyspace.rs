@@ -149,7 +149,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn new_shards_get_names_that_no_recent_layout_had() {
+    fn new_shards_do_not_reuse_the_names_of_recent_shards() {
         let (shop, mut past) = ("shop".parse().unwrap(), vec![KeyRange::split(2)]);
         assert_eq!(padding(&shop, 4, &past), 0);
         let paddings = [(); 9].map(|()| {
@@ -163,7 +163,7 @@ mod tests {
     }
 
     #[test]
-    fn a_lookup_that_another_keyspace_reads_is_found() {
+    fn a_lookup_vindex_table_shared_with_another_keyspace_is_detected() {
         let keyspace = |owner: &str, table: &str| {
             let text = format!(
                 r#"{{"sharded": true, "tables": {{"t": {{"column_vindexes": [{{"column": "a", "name": "hash"}}, {{"column": "b", "name": "l"}}]}}}},

@@ -287,7 +287,7 @@ mod tests {
     }
 
     #[test]
-    fn a_directory_with_unrelated_files_is_not_used() {
+    fn a_local_cluster_is_not_created_in_a_directory_with_unrelated_files() {
         let dir = tempfile::tempdir().unwrap();
         fs::write(dir.path().join("letter"), "mine").unwrap();
         let arguments = Arguments {

@@ -217,7 +217,7 @@ mod tests {
     const UUID: &str = "aaaaaaaa-0000-0000-0000-000000000000";
 
     #[test]
-    fn obstacles_to_replicating_from_the_old_server_are_reported_in_advance() {
+    fn obstacles_to_replicating_from_an_external_mysql_server_are_reported_in_advance() {
         let dump = |last: u32| DumpPosition {
             file: None,
             gtids: Some(Position::Gtids(format!("{UUID}:1-{last}").parse().unwrap())),

@@ -159,7 +159,7 @@ mod tests {
     }
 
     #[test]
-    fn the_smallest_move_that_evens_the_load_is_suggested() {
+    fn the_smallest_shard_move_that_balances_the_load_is_suggested() {
         let two = ["a", "b"];
         assert_eq!(
             advice(&[(10, 100); 4], &two),
@@ -181,7 +181,7 @@ mod tests {
     }
 
     #[test]
-    fn a_move_that_gains_little_is_not_suggested() {
+    fn a_shard_move_that_barely_improves_the_balance_is_not_suggested() {
         assert_eq!(advice(&[(10, 100); 4], &["a"]), None);
         assert_eq!(advice(&[(10, 1000)], &["a", "b"]), None);
         assert_eq!(advice(&[(10, 1000), (10, 20)], &["a", "b"]), None);

@@ -206,7 +206,7 @@ fn generated_ids_for_an_existing_table_force_an_ordered_import() {
 }
 
 #[test]
-fn truncate_resets_auto_increment_or_the_result_says_that_it_does_not() {
+fn truncate_in_a_dump_resets_auto_increment_or_the_import_reports_the_difference() {
     let table = TABLE.replace(';', " AUTO_INCREMENT=50;");
     let file = piped(format!("{table} TRUNCATE t; {ROW}"));
     assert!(survey(&file).order.reason.unwrap().contains("resets"));

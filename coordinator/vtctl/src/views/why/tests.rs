@@ -91,7 +91,7 @@ fn short(change: &Change) -> String {
 }
 
 #[test]
-fn events_explain_the_last_change_or_that_of_an_epoch() {
+fn the_latest_or_a_selected_primary_change_is_explained_from_audit_events() {
     let whole = [FORMED, FAILED_OVER, TAKEN_BACK, SWITCHED].concat();
     let before = [FORMED, FAILED_OVER, TAKEN_BACK].concat();
     let overtaken = [FORMED, "\n5000 failover.revoke epoch 1 of a is revoked: silent | epoch=2; primary_before=a; detect_ms=1100
@@ -148,7 +148,7 @@ fn events_explain_the_last_change_or_that_of_an_epoch() {
 }
 
 #[test]
-fn a_note_explains_why_a_change_is_not_recorded() {
+fn a_note_explains_why_no_primary_change_can_be_shown() {
     let cut = "90 failover.open b is open as primary of epoch 2 | establishing_ms=30; epoch=2";
     let cases: [(&str, u64, Option<u64>, &str); 6] = [
         ("", 1, None, "the primary has never changed"),
@@ -182,7 +182,7 @@ fn a_note_explains_why_a_change_is_not_recorded() {
 }
 
 #[test]
-fn the_text_shows_evidence_decisions_and_what_is_blocked() {
+fn a_failover_explanation_shows_its_evidence_decisions_and_what_is_still_blocked() {
     let revoking = wire::phase::Phase::Revoking(wire::Revoking {
         previous: "b".to_owned(),
         reason: "silent".to_owned(),

@@ -322,7 +322,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn first_of_returns_none_if_a_shard_may_have_unread_earlier_rows() {
+    fn merging_the_first_rows_gives_no_result_if_a_shard_may_have_unread_earlier_rows() {
         let column = Column::of_type("id", "int", "int");
         let (_, order) = merge_sort::sort_key([(&column, String::new(), false)]).unwrap();
         let first = |rows: &[(u8, u8)], per_shard, count| {

@@ -44,7 +44,7 @@ fn a_write_after_its_deadline_is_not_proposed() {
 
 /// Once a refusal has reached the caller, neither a new leader nor a restart from the log or a snapshot changes it.
 #[test]
-fn a_returned_refusal_stays_final_across_leader_changes_and_restarts() {
+fn a_rejected_request_stays_rejected_across_leader_changes_and_restarts() {
     let mut world = World::new(3);
     let leader = world.leader();
     let state = world.hosts[&leader].member.as_ref().unwrap().core().state();
