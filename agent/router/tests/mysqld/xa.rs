@@ -19,7 +19,7 @@ async fn prepared_at(server: &Mysqld) -> usize {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn xa_statements_wait_for_the_new_primary_instead_of_using_the_old_one() {
+async fn xa_statements_wait_for_the_new_primary_and_need_a_recorded_owner() {
     let (old, new) = (Mysqld::start().await, Mysqld::start().await);
     let router = TestRouter::start(&old, |_| {});
     for server in [&old, &new] {
@@ -53,12 +53,16 @@ async fn xa_statements_wait_for_the_new_primary_instead_of_using_the_old_one() {
     app.query_drop("XA START 'c'").await.unwrap();
     let insert = "INSERT INTO product (name) VALUES ('c')";
     assert_eq!(code(app.query_drop(insert).await), 1792);
+
+    // The next checks reuse a server, because the gate may start no further ones.
+    let reopen = "SET GLOBAL read_only = OFF; XA ROLLBACK 'a'";
+    old.admin().await.query_drop(reopen).await.unwrap();
+    xa_start_fails_if_its_owner_cannot_be_recorded(&old).await;
+    an_xid_that_the_router_cannot_parse_starts_and_ends_no_transaction(&old).await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn an_xa_statement_with_an_xid_that_the_router_cannot_parse_ends_no_transaction() {
-    let server = Mysqld::start().await;
-    let router = TestRouter::start(&server, |_| {});
+async fn an_xid_that_the_router_cannot_parse_starts_and_ends_no_transaction(server: &Mysqld) {
+    let router = TestRouter::start(server, |_| {});
     router.keep(&[KeptUser::new("ann", &[("shop", "read,write")])]);
     // MySQL reads the format id `.5` as 0.
     let prepare = "XA START 'a','b',.5; INSERT INTO shop.product (name) VALUES ('a'); XA END 'a','b',0; XA PREPARE 'a','b',0";
@@ -78,13 +82,11 @@ async fn an_xa_statement_with_an_xid_that_the_router_cannot_parse_ends_no_transa
     ] {
         assert_eq!(code(ann.query_drop(sql).await), expected, "{sql}");
     }
-    assert_eq!(prepared_at(&server).await, 1);
+    assert_eq!(prepared_at(server).await, 1);
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn xa_start_fails_if_its_owner_cannot_be_recorded() {
-    let server = Mysqld::start().await;
-    let router = TestRouter::start(&server, |_| {});
+async fn xa_start_fails_if_its_owner_cannot_be_recorded(server: &Mysqld) {
+    let router = TestRouter::start(server, |_| {});
     let mut newer = snapshot(2, 1, Serving, Some(server.endpoint()), &[]);
     Arc::make_mut(&mut newer.replica_sets[0]).has_keyspace_accounts = true;
     assert!(router.topology.publish(newer));
