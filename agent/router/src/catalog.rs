@@ -7,6 +7,8 @@ mod names;
 pub mod rules;
 pub mod sequences;
 pub mod spelling;
+#[cfg(test)]
+mod tests;
 
 use std::cell::{OnceCell, RefCell};
 use std::collections::BTreeMap;
@@ -44,8 +46,9 @@ pub struct CatalogCache {
     /// The replica sets, indexed by the numbers that plans use for them.
     sets: RefCell<Vec<Rc<ReplicaSetName>>>,
     /// Maps each shard's schema to one default schema per replica set. Plans qualify their table names, and switching
-    /// schemas costs as much as a small statement.
-    homes: RefCell<BTreeMap<String, Rc<str>>>,
+    /// schemas costs as much as a small statement. The outer key is the replica set's number, because a plan from
+    /// before a move still names a shard's old replica set.
+    homes: RefCell<BTreeMap<usize, BTreeMap<String, Rc<str>>>>,
     /// The last statement lexed, shared by all caches of the thread.
     pub skeleton: RefCell<Skeleton>,
     /// Counts DDL in sharded keyspaces, through any thread of any router.
@@ -248,7 +251,8 @@ impl CatalogCache {
             let mut all = route.shards.iter();
             let first = all.find(|it| it.replica_set == shard.replica_set);
             let schema: Rc<str> = first.unwrap_or(shard).schema.as_str().into();
-            homes.insert(shard.schema.clone(), Rc::clone(&schema));
+            let of_set = homes.entry(self.number(&shard.replica_set)).or_default();
+            of_set.insert(shard.schema.clone(), Rc::clone(&schema));
             targets.push(Target {
                 replica_set: Rc::new(shard.replica_set.clone()),
                 schema,
@@ -300,9 +304,10 @@ impl CatalogCache {
     /// The destination for SQL that a plan produced for this replica set and schema.
     pub fn home(&self, set: usize, schema: &str) -> Result<Target, RouterError> {
         let homes = self.homes.borrow();
+        let home = homes.get(&set).and_then(|it| it.get(schema));
         Ok(Target {
             replica_set: self.set(set).ok_or(RouterError::NoKeyspace)?,
-            schema: homes.get(schema).map_or_else(|| schema.into(), Rc::clone),
+            schema: home.map_or_else(|| schema.into(), Rc::clone),
         })
     }
 
