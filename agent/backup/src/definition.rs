@@ -33,7 +33,7 @@ pub async fn read(
         all => without_foreign_keys(all),
     });
     let mut definition = definition.ok_or_else(unreadable)?;
-    // In ENUM and SET members, MySQL shows `?` for characters that utf8mb3 does not have.
+    // MySQL shows `?` for ENUM and SET characters that utf8mb3 lacks, so restore the real members in such columns.
     let named = columns
         .iter()
         .filter(|it| matches!(&it.kind[..], "enum" | "set"));

@@ -175,7 +175,7 @@ impl Writer<'_> {
     }
 
     async fn send_ahead(&mut self, variable: &str, payload: &[u8], column: &Column) -> Result<()> {
-        // CONCAT would return NULL for a value longer than `max_allowed_packet`.
+        // Refuse a value longer than `max_allowed_packet`: the CONCAT that joins its pieces would return NULL.
         if payload.len() > self.packet_length_max {
             return Err(self.too_long(&column.name, payload.len()));
         }

@@ -61,7 +61,7 @@ impl Column {
     fn exact(&self) -> String {
         let name = quoted_name(&self.name);
         match self.kind.as_str() {
-            // A FLOAT is printed with six digits.
+            // Cast to DOUBLE, because MySQL prints a FLOAT with only six digits.
             "float" => format!("CAST({name} AS DOUBLE)"),
             "bit" | "enum" | "set" | "year" => format!("CAST({name} AS UNSIGNED)"),
             _ => name,

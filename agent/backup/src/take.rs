@@ -82,7 +82,7 @@ impl Outlet {
             self.ahead += bytes.len() as f64;
         }
         if self.pieces.send(piece).await.is_err() {
-            // The packer has failed, and its error ends the copy.
+            // The packing thread has failed. Wait here until its error cancels the backup.
             std::future::pending::<()>().await;
         }
         loop {

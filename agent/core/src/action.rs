@@ -192,7 +192,7 @@ impl Action {
             Action::CutSessions => 300,
             // 300 ms for the statement, plus time to confirm that it has ended after a KILL.
             Action::CloseServer | Action::CloseForDemotion => 4_000,
-            // Two times rpl_stop_replica_timeout = 2 s.
+            // Long enough for two STOP REPLICA attempts, each limited to 2 s by `rpl_stop_replica_timeout`.
             Action::StopIoThread => 5_000,
             // A full disk or a lock may block these statements. Clients that need the accounts retry anyway.
             Action::SettleAccounts { .. } | Action::SettleUsers => 3_000,

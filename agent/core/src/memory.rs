@@ -168,7 +168,8 @@ impl Memory {
         let Some(server) = &observed.server else {
             return;
         };
-        // Truncating the binary log or cloning changes the uuid, so neither is mistaken for a return to older data.
+        // Detect data that were replaced by an older copy, by comparing GTIDs with the last observation of the same
+        // uuid. Truncating the binary log or cloning changes the uuid, so neither is mistaken for that.
         let known = self.data.take();
         let known = known.filter(|(uuid, _)| *uuid == server.server_uuid);
         let before = known.map(|(_, executed)| self.set_back.union(&executed));
@@ -311,7 +312,7 @@ impl Memory {
                 self.io_started_ms = Some(now_ms);
             }
             Action::StartSqlThread => self.sql_started_ms = Some(now_ms),
-            // From now on, failovers ignore this tablet until it has caught up.
+            // The possible data loss is now recorded on disk, so its evidence need not be kept in memory.
             Action::Persist(Record::InDoubt) => {
                 self.set_back = GtidSet::new();
                 self.at_risk = None;

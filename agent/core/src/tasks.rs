@@ -14,7 +14,7 @@ use vt_proto::{
 const PACE: u64 = 200_000_000;
 /// With more replication lag than this, a backup slows to a tenth of its rate.
 const LAG_MS_MAX: u64 = 10_000;
-/// A disk with more free space is never short of it, however large it is.
+/// With more free space than this, a disk never counts as nearly full, however large it is.
 const PLENTY_BYTES: u64 = 8 << 30;
 /// A binary log younger than this is not purged even on a full disk, because replicas and the archive may need it.
 const YOUNG_S: u64 = 600;

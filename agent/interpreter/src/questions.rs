@@ -20,7 +20,8 @@ const PROBE_BYTES_MAX: usize = 4 << 20;
 /// the statement itself may skip or ignore (1242, 1690), and an ambiguous table in FOR UPDATE OF (3568, 3569).
 const ERRORS_OF_ONE_PLAN: [u16; 7] = [1142, 1143, 1235, 1242, 1690, 3568, 3569];
 
-/// An optional planning query's size limit is [`Catalog::shipped_bytes_max`] over this: its rows are copied more.
+/// Divides [`Catalog::shipped_bytes_max`] to give the size limit of an optional planning query. That limit is lower
+/// because its rows are copied more often.
 const ATTEMPT_DIVISOR: usize = 3;
 
 /// The answer to a query of the planner.
@@ -138,7 +139,7 @@ async fn answer<S: Servers>(
     question: &Question,
 ) -> Result<Option<Answer>, S::Error> {
     let bytes_max = servers.catalog(scope).shipped_bytes_max();
-    // The rows must stay locked until the write is done.
+    // Begin a transaction, so that the rows read while planning a write stay locked until the write is done.
     if writes && matches!(question, Question::Rows(_) | Question::Attempt(_)) {
         servers.begin().await?;
     }

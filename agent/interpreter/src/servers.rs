@@ -6,7 +6,8 @@ use vt_planner::sharding::{
 };
 use vt_sql::{LexOptions, syntax::Modes};
 
-/// The errors with which a READ UNCOMMITTED side connection gives up on a metadata lock (1205) or full pool (9006).
+/// The error codes for a wait that timed out on a separate READ UNCOMMITTED connection: for a metadata lock (1205), or
+/// for a free connection in the pool (9006).
 pub(crate) const ERRORS_OF_WAITING: [u16; 2] = [1205, 9006];
 
 /// The values of a row in the text protocol.

@@ -287,7 +287,8 @@ impl LoadData {
 
     /// Fills in the defaults that the statement omits: the table's columns and the database's character set.
     pub fn complete(&mut self, columns: &[Column], default_charset: &str) -> Result<(), Refusal> {
-        // In other character sets, a separator or a backslash can be the second byte of a character.
+        // The supported character sets, by prefix. In others, a character's second byte can look like a separator or
+        // `\`.
         const SIMPLE: [&str; 11] = [
             "utf8", "latin", "ascii", "binary", "cp12", "cp8", "koi8", "greek", "hebrew", "mac",
             "tis620",
@@ -438,7 +439,7 @@ impl LoadData {
             return sql.push(b'\'');
         }
         let charset = self.charset.as_deref().unwrap_or("binary");
-        // MySQL rejects a literal that is invalid in its character set, which is wanted unless the column is a BLOB.
+        // Send invalid UTF-8 as `_binary` unless the column holds text, where MySQL should reject the value.
         let is_valid =
             is_text || !charset.starts_with("utf8") || std::str::from_utf8(bytes).is_ok();
         sql.extend(

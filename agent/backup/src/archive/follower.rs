@@ -65,7 +65,7 @@ impl Dump {
         let Some(entry) = self.open.take_if(|open| open.ends) else {
             return;
         };
-        // The archive is out of date until it has the backlog, so its heartbeat writes are sealed like any write.
+        // Only new heartbeat writes get the longer sealing delay: the archive is out of date until it has the backlog.
         if is_probe(&entry.transaction) && !self.backlog.contains(&entry.transaction.gtid) {
             self.timer.note_probe(Instant::now());
         } else {

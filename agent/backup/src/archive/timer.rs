@@ -121,7 +121,7 @@ mod tests {
             (vec![PROBE_TABLE, "shop.orders"], "", false),
             (vec!["shop.write_probes"], "", false),
             (vec![PROBE_TABLE], "DELETE FROM orders", false),
-            // A compressed transaction does not show its tables.
+            // A compressed transaction lists no tables, and must not be mistaken for a heartbeat write.
             (vec![], "", false),
         ] {
             let transaction = Transaction {

@@ -232,7 +232,7 @@ impl Assembly {
 
     fn pack_redo(&mut self, packs: &Sender<Object>) -> Result<Vec<MappedFile>> {
         let (is_old, page_size) = (self.release < [8, 0, 30], Form::default().size());
-        // MySQL before 8.0.30 does not start with only one redo log file.
+        // Add a second redo log file if it is missing: MySQL before 8.0.30 does not start with only one.
         if is_old && let Some(&size) = self.redo.get(&0) {
             self.redo.entry(1).or_insert(size);
         }

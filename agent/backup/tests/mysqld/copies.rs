@@ -131,7 +131,7 @@ async fn the_copy_alone_is_a_whole_server(bed: &Testbed) {
 async fn a_second_copy_stores_what_changed(bed: &Testbed) {
     let dirty = "SET GLOBAL innodb_max_dirty_pages_pct = 0; SHOW STATUS LIKE 'Innodb_buffer_pool_pages_dirty'";
     let mut copies = Vec::new();
-    // Even an idle server purges and truncates undo logs for a while, at unpredictable times.
+    // Try several backups: even an idle server purges and truncates undo logs for a while, at unpredictable times.
     for id in ["first", "second", "third", "fourth", "fifth", "sixth"] {
         eventually("no dirty pages", async || {
             bed.live.sql(dirty).await.ends_with(" 0")

@@ -15,7 +15,8 @@ const TABLES: &str = "CREATE TABLE d.odd (id INT PRIMARY KEY AUTO_INCREMENT, day
     CREATE TABLE d.longer (id INT PRIMARY KEY, a LONGBLOB); INSERT INTO d.longer VALUES (1, REPEAT('z', 5000000)); \
     CREATE TABLE d.opaque (id INT PRIMARY KEY, j JSON); INSERT INTO d.opaque SELECT id, JSON_ARRAY(a) FROM d.long WHERE id = 1";
 
-/// Tables written in the server's time zone, UTC and a third zone. In the server's, `d.once` has one date twice.
+/// Tables whose rows are written in the server's time zone, in UTC and in a third zone. Recomputed in the server's
+/// zone, the two rows of `d.once` would get the same date and violate its unique key.
 const ZONED_TABLES: &str = "SET GLOBAL time_zone = '+01:00'; SET time_zone = '+01:00'; \
     CREATE TABLE d.local (id INT PRIMARY KEY, t TIMESTAMP(3), day DATE AS (DATE(t)) STORED); \
     CREATE TABLE d.utc LIKE d.local; CREATE TABLE d.third LIKE d.local; CREATE TABLE d.once LIKE d.local; ALTER TABLE d.once ADD UNIQUE (day); \

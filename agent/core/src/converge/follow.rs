@@ -18,7 +18,8 @@ use crate::{
 const RETRY_MS: u64 = 5_000;
 /// How long, in each channel retry period, a restart is tried. Longer than the supervisor's pause between steps.
 const RETRY_WINDOW_MS: u64 = 300;
-/// On this error the IO thread would retry its old password for ever, although the desired state may have a new one.
+/// MySQL's error for a refused login. The IO thread would keep retrying its old password, so the channel is restarted
+/// with the password of the current desired state.
 const ACCESS_DENIED: u32 = 1045;
 
 const COPIES_MAX: u32 = 3;
@@ -47,7 +48,7 @@ pub(super) fn step(view: &View<'_>, follow: &Follow) -> NextStep {
     }
     let start = || view.attempt(Action::FollowOldServer(Box::new(follow.clone())));
     let has_data = server.executed.contains(&follow.base);
-    // The first primary may fail right away, and that failover needs tablets that are recorded as intact.
+    // Record now that no acknowledged write is missing here, as a failover of the first primary needs that record.
     if has_data && view.persisted.replaced && view.persisted.clone_reason.is_none() {
         return NextStep::record(Record::NothingAcknowledged);
     }
@@ -142,8 +143,8 @@ fn trouble(channel: &Channel) -> Option<String> {
 /// Removes the channel to a migration's old server, before the tablet pursues any other goal.
 pub(super) fn leave(view: &View<'_>, goal: &Goal) -> Option<NextStep> {
     let foreign = view.observed.channel()?.foreign.as_ref()?;
-    // This tablet missed the cutover. If the old server has no GTIDs, each tablet numbers its transactions in its own
-    // order, so this tablet's GTIDs do not show what it lacks.
+    // A tablet that is already told to be a replica has missed the cutover. If the old server has no GTIDs, it needs a
+    // clone: each tablet numbers the transactions in its own order, so its GTIDs do not show what it lacks.
     let is_late = foreign.applied.is_some() && matches!(goal, Goal::Replica { .. });
     if is_late && view.persisted.clone_reason.is_none() {
         return Some(NextStep::record(Record::CloneNeeded {

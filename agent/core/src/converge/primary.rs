@@ -126,7 +126,8 @@ fn open(
     if let Some(step) = push(view, server) {
         return step;
     }
-    // A restarted primary may have lost its ackers for good. A write waiting for them would stop replicas cloning it.
+    // After a restart, write nothing until enough ackers connect. They may be gone for good, and a commit waiting for
+    // them would block the clones that replace them.
     if order.restart_after.is_some() && server.ackers < order.acks {
         return NextStep::blocked(format!(
             "the new epoch's first write needs more semi-sync replicas: {} connected, {} required",

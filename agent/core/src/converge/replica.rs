@@ -92,7 +92,7 @@ pub(super) fn step(view: &View<'_>, order: &Order<'_>) -> NextStep {
     if let Some(step) = settle_accounts(view) {
         return step;
     }
-    // Updating users briefly makes the server writable, which would delay a switchover to this tablet.
+    // Skip user updates on a switchover candidate: they briefly make it writable, which would delay the switchover.
     if order.candidacy == Candidacy::None
         && let Some(step) = settle_users(view)
     {
@@ -271,7 +271,7 @@ fn fetch_relay_log_again(view: &View<'_>, order: &Order<'_>, server: &Server) ->
     if !(order.acker && has_source && view.memory.is_stuck() && RELAY_LOG_DAMAGED.contains(code)) {
         return None;
     }
-    // Failovers must not rely on this tablet until it has caught up.
+    // Before discarding the relay log, record that failovers must not rely on this tablet until it has caught up.
     Some(
         if view.persisted.replaced && view.memory.at_risk.is_none() {
             view.attempt(Action::ResetReplication)

@@ -150,7 +150,7 @@ fn the_root_blocker_is_found_through_a_holder_that_waits_for_another_table() {
         other(holds(10, "SHARED_READ")),
     ];
     assert_eq!(head(&locks, "table d.t").map(|it| it.id), Some(10));
-    // A prepared XA transaction has no connection.
+    // If no session holds the blocking lock, as with a prepared XA transaction, there is nothing to kill.
     locks.pop();
     assert_eq!(head(&locks, "table d.t"), None);
 }

@@ -178,7 +178,7 @@ impl Changes {
                     .extend(from.map(|it| (it, to.name.bytes.clone())));
             }
             Action::Convert(encoding) => self.converts_to = collation(encoding),
-            // In `COLLATE = x, CHARSET = y` the collation is x.
+            // CHARSET does not override an earlier COLLATE: in `COLLATE = x, CHARSET = y` the collation is x.
             Action::SetDefaults(encoding)
                 if self.verb == Verb::AlterTable
                     && (encoding.collation.is_some() || self.collation.is_none()) =>

@@ -178,7 +178,8 @@ fn is_cascaded(
     own.any(|it| it.sets_null || it.copies_updates && !(is_primary && is_spread(&it.parent)))
 }
 
-/// The column that the DDL makes AUTO_INCREMENT in a sharded table. Each shard would number its NULLs and 0s alone.
+/// The existing column that an ALTER TABLE makes AUTO_INCREMENT in a sharded table. Each shard would replace its NULLs
+/// and 0s by its own numbers, which could collide.
 pub fn newly_numbered(
     changes: &Changes,
     entry: &CompiledTable,

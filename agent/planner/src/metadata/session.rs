@@ -36,7 +36,7 @@ pub fn with_facts(
         let mut cursor = Cursor::new(sql, statement.span.start, options).of_one_statement();
         let (mut starts, mut previous) = (Vec::new(), Keyword::None);
         while let Some(item) = cursor.next() {
-            // `INSERT INTO user () VALUES ()` and `CALL user()` call no function.
+            // Skip table and procedure names: `INSERT INTO user () VALUES ()` and `CALL user()` do not call USER().
             let is_name = matches!(
                 previous,
                 Keyword::Into

@@ -56,8 +56,9 @@ pub struct Subject {
     schemas: Option<Vec<SchemaName>>,
     /// Whether the query reads a table without a condition on the schema, if only in one branch of a UNION.
     pub is_open: bool,
-    /// Whether one server's partial answer beats an error, although no schema is named: clients read SCHEMATA when they
-    /// connect, and a condition that cannot be analysed may well name a schema of that server.
+    /// Whether one server may answer with only its own schemas, instead of an error, although no schema is named.
+    /// Clients read SCHEMATA when they connect, and a condition that cannot be analysed may name a schema of that
+    /// server.
     pub may_be_partial: bool,
     /// Whether the query reads only `information_schema` and does not call DATABASE(), so it means the same in every
     /// database.

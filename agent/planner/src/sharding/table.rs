@@ -150,7 +150,8 @@ pub fn unknown(statement: &Statement<'_>, all: &[RoutedTable<'_>]) -> Option<Que
         } else {
             it.is_unlisted() && !columns.is_empty() && known.is_none()
         };
-        // Whether a view is replaced by its query depends on whether its base table is also a view.
+        // Also load a view's base table: whether the view is replaced by its query depends on whether that is a view
+        // too.
         let base = known.and_then(|it| it.view.as_ref()?.only_table.as_ref());
         if let Some(table) = base.filter(|base| {
             catalog.is_granted_singly(keyspace, &it.name)

@@ -124,7 +124,8 @@ fn the_dummy_row_that_releases_waiting_commits_is_rewritten_after_a_failure_or_r
     check("another life", &Do(Action::StartWork(expected)), &host);
 }
 
-/// While the epoch's first write waits for an ack, applications cannot write, so none of their acks releases it.
+/// Applications cannot write before the epoch's first write is acknowledged, so only the agent can write the later row
+/// whose acknowledgement releases it.
 #[test]
 fn a_dummy_row_is_written_if_a_new_primarys_first_write_is_not_acknowledged() {
     let mut host = stuck();

@@ -235,7 +235,7 @@ impl Column {
                 .map(|it| it.as_deref().unwrap_or_default());
         let column = Column::described(name, kind, whole, collation, extra);
         let is_nullable = is_nullable == "YES";
-        // MySQL shows a default expression with its quotes and backslashes escaped.
+        // Unescape the default expression, which MySQL shows with its quotes and backslashes escaped.
         let default_expression = default
             .as_deref()
             .filter(|_| extra.contains("DEFAULT_GENERATED"));

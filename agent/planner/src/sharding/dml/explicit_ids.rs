@@ -110,7 +110,7 @@ fn stored_rows<'a>(
     ]
     .concat();
     let items = Item::all(table.columns(statement), names);
-    // A locking read would lock a gap in every shard, and upserts of new ids would deadlock.
+    // Try READ UNCOMMITTED first: a locking read locks a gap in every shard, so upserts of new ids would deadlock.
     match statement
         .questions
         .uncommitted(Query::new(sql.clone(), items.clone()))?

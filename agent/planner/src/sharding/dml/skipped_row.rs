@@ -26,7 +26,8 @@ pub fn steps(insert: &Insert<'_, '_>, duplicate: &Duplicate) -> Result<Vec<Write
     let Insert {
         statement, table, ..
     } = insert;
-    // A trigger could change the key, and the row would then be stored in the other row's shard.
+    // Run the INSERT in the existing row's shard, where it hits the duplicate key. Not if the table has triggers: one
+    // could change the key, and the new row would then be stored in that shard.
     if duplicate.is_own_key
         && !details(statement, table)?.has_triggers
         && let [shard] = owners(table, Destination::One(duplicate.id.clone()))[..]

@@ -204,7 +204,7 @@ impl<'s, 'a> ConsistentLookup<'s, 'a> {
     /// Locks a unique value until the transaction ends, whether the lookup has it or not. A locking read cannot do that for a value that is
     /// missing, so an entry is inserted and deleted again. `id` is that of the new row.
     pub fn lock(&self, values: &[&[u8]], id: &KeyspaceId) -> Result<(), Refusal> {
-        // If keyspace ids are shorter than the placeholder, it may not fit the lookup's column.
+        // Take no lock if real keyspace ids are shorter than `NO_ROW`, which may then not fit the lookup's column.
         if !self.lookup.is_unique || id.as_bytes().len() < NO_ROW.len() {
             return Ok(());
         }
@@ -275,7 +275,8 @@ impl<'s, 'a> ConsistentLookup<'s, 'a> {
         let is_marked = |entry: &Entry| self.place(entry).is_some_and(|it| it == ANY_SHARD);
         let tells_apart = self.lookup.is_unique && (found.len() > 1 || found.iter().any(is_marked));
         let owners = self.owners(found, tells_apart, leaving, wait)?;
-        // A row that matches one entry does not keep another entry alive that merely points to the same keyspace id.
+        // Match owner rows to each entry by value, so that an orphan is not kept just because another entry's row has
+        // the same keyspace id.
         let only_row = |index: usize| match owners.get(&Some(index)).map(Vec::as_slice) {
             Some([id])
                 if is_marked(&found[index])

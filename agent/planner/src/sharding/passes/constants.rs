@@ -83,7 +83,7 @@ fn with_values(
         .attempt(Query::new(query, items.collect()))?
     {
         Answer::Rows(rows) if matches!(&rows[..], [row] if row.len() == found.len()) => &rows[0],
-        // A zero date, for example, has no literal.
+        // Leave the statement unchanged if a value cannot be read as a literal, as with a zero date.
         _ => return Ok(None),
     };
     let mut splices = Splices::default();

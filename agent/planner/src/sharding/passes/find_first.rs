@@ -37,7 +37,8 @@ pub fn run(statement: &Statement<'_>, all: &[RoutedTable<'_>]) -> PassResult {
     };
     let mut change = Change::of(statement, all, table, &gets_subquery)?;
     change.check_order()?;
-    // A DELETE by key has no ORDER BY, which foreign keys within the table may need.
+    // Leave DELETE .. ORDER BY alone if foreign keys refer to the table: deleting by key would lose an order that they
+    // may need.
     let has_order = tree
         .child(tree.root(), |it| it == NodeKind::OrderBy)
         .is_some();
@@ -68,7 +69,7 @@ fn means_the_same_as_select(
         && assigned
             .iter()
             .all(|(name, _)| table.column(statement, name).is_some());
-    // An earlier assignment may change a generated column that a later one reads.
+    // A SELECT would see a generated column's old value, even if an earlier assignment of the UPDATE changes it.
     let later_values = assigned.iter().skip(1);
     let reads_generated = later_values
         .flat_map(|(_, value)| tree.descendants(*value))

@@ -77,7 +77,7 @@ fn queries<'a>(statement: &Statement<'a>, all: &[RoutedTable<'a>]) -> Option<(Ve
         count.replace(tree.span(clause), Vec::new());
     }
     let whole = tree.span(block.query);
-    // An aggregate in a subquery of the list may belong to this block.
+    // Treat a subquery in the select list like an aggregate, because it may contain one that belongs to this block.
     let has_subquery = tree
         .descendants(list)
         .any(|it| tree.kind(it) == NodeKind::Subquery);

@@ -39,7 +39,8 @@ pub fn run(insert: &Insert<'_, '_>) -> PassResult {
     ) {
         return planned(insert.whole(*shard)?);
     }
-    // Strings that DISTINCT treats as equal may be in different shards.
+    // Shards can apply DISTINCT alone only with integer keys: strings that it treats as equal may be in different
+    // shards.
     if source.is_distinct() && !are_integers
         || !keys.iter().all(|(from, to)| keeps_values(from.column, to))
     {
@@ -127,7 +128,7 @@ fn unit<'s, 'a>(source: SourceQuery<'s, 'a>) -> Option<Unit<'s, 'a>> {
             .iter()
             .any(|it| is_sharded_by(statement, all, source.block, *it))
     });
-    // ON DUPLICATE KEY UPDATE may read further tables.
+    // Require that the query's tables and the target are all the tables: ON DUPLICATE KEY UPDATE may read others.
     let has_all_tables = unit.tables.len() + 1 == all.len();
     (has_whole_groups && has_all_tables && source.is_divisible()).then_some(unit)
 }
@@ -149,7 +150,7 @@ fn may_need_numbers(source: SourceQuery<'_, '_>, primary: &TableVindex) -> Resul
         let Some(from) = source.copied_into(&target.name) else {
             return Ok(true);
         };
-        // A primary key has no NULL, and its index makes the search for 0 cheap.
+        // Only a primary key source is checked for such values: it has no NULL, and its index makes finding 0 cheap.
         let key = table::keys(statement, from.table)?.primary();
         let is_key = key.is_some_and(|it| it.has(&from.column.name))
             && (from.column.is_numbered || key.is_some_and(|it| it.columns.len() == 1));

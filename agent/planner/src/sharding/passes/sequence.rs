@@ -179,7 +179,7 @@ pub fn follow_update(statement: &Statement<'_>, all: &[RoutedTable<'_>]) -> Pass
 
 /// Ends the write with a step that raises the table's sequence above the ids that it has stored.
 pub fn raise_afterwards(statement: &Statement<'_>, table: &RoutedTable<'_>) {
-    // The step reads the shards' own AUTO_INCREMENT counters.
+    // The table needs an AUTO_INCREMENT column, because the added step reads the shards' own counters.
     let has_counter = table.columns(statement).iter().any(|it| it.is_numbered);
     let Some((sequence, _)) = table.sequence(statement).filter(|_| has_counter) else {
         return;

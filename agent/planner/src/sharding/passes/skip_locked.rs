@@ -275,7 +275,8 @@ impl<'a> Queue<'_, 'a> {
     }
 }
 
-/// How many rows one locking attempt tries. A late one may lock too many: at most an eighth of those skipped.
+/// How many rows to try to lock in this round. Late rounds try an eighth of the rows skipped so far, if that is more
+/// than are missing, and so may lock too many.
 fn batch_size(round: usize, missing: usize, skipped: usize) -> usize {
     if round < EXACT_ROUNDS {
         missing

@@ -70,7 +70,7 @@ fn merged(listing: &Listing<'_, '_>) -> Result<Option<Merged>, Refusal> {
             None => return Ok(None),
         }
     }
-    // Without a sort key, the router could not detect a zero date.
+    // Do not stream an unsorted page with dates: the router detects zero dates only through the sort key.
     if has_several_sets && listing.order.is_none() && !merge_sort::page_dates(listing).is_empty() {
         return Ok(None);
     }

@@ -39,7 +39,8 @@ pub fn variable_values(rows: &[Vec<Vec<u8>>]) -> Vec<Vec<u8>> {
 /// An expression that reproduces a variable's value exactly. All three arguments are SQL literals.
 fn exact(value: &[u8], length: &[u8], collation: &[u8]) -> Vec<u8> {
     if value.contains(&b'.') && value.iter().all(|it| b"-.0123456789".contains(it)) {
-        // A server pads a variable's DECIMAL to 30 places when it reads it through a derived table.
+        // Cut a DECIMAL to its real length: MySQL pads it to 30 places when it reads a variable through a derived
+        // table.
         let length = String::from_utf8_lossy(length)
             .parse()
             .unwrap_or(usize::MAX);
@@ -65,7 +66,7 @@ fn exact(value: &[u8], length: &[u8], collation: &[u8]) -> Vec<u8> {
     else {
         return value.to_vec();
     };
-    // CONVERT has the same collation coercibility as a variable, while COLLATE takes precedence over it.
+    // Omit COLLATE for a default collation: CONVERT alone has a variable's coercibility, while COLLATE is stronger.
     let is_default = matches!(
         (charset, rest),
         ("utf8mb4", "0900_ai_ci")
@@ -126,7 +127,7 @@ pub fn replace<'a>(statement: &Statement<'a>, all: &mut [RoutedTable<'a>]) -> Pa
             statement.questions.rows(variables_query(texts))?,
         ));
     }
-    // In ORDER BY or GROUP BY, a number would be read as a column position.
+    // Find the ORDER BY and GROUP BY keys, where a number in place of a variable would be read as a column position.
     let lists = nodes().filter(|it| {
         matches!(
             tree.kind(*it),

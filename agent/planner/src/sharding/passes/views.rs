@@ -159,7 +159,8 @@ fn sort_keys(query: &Statement<'_>) -> Option<Vec<(usize, Vec<u8>)>> {
         .find(|it| tree.kind(*it) == NodeKind::SelectList);
     let key = |sort: NodeId| {
         let value = tree.children(sort).next()?;
-        // MySQL shows each select item of a view with an alias.
+        // Match the sort key by expression or by alias. MySQL shows each select item of a view as `expression AS
+        // alias`.
         let index = tree.children(list?).position(|item| {
             query.text(value_of(tree, item)) == query.text(value)
                 || query

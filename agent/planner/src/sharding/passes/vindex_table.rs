@@ -28,7 +28,7 @@ pub fn run(statement: &Statement<'_>) -> PassResult {
             .vschema
             .filter(|it| it.table(&name).is_none())?
             .vindex(&name)?;
-        // A lookup table need not be in the vschema, and is often named like its vindex.
+        // If the name is also that of the vindex's lookup table, which need not be in the vschema, it means the table.
         let own_table = vindex.lookup().and_then(|it| it.table.rsplit('.').next());
         let is_table = own_table.is_some_and(|it| it.trim_matches('`').as_bytes() == &*name);
         (!is_table).then(|| answer(statement, &keyspace, vindex))

@@ -48,7 +48,8 @@ impl TypeProbe {
         let types = (0..self.count).map(|index| {
             let at = 1 + index * COLUMNS_PER_EXPRESSION;
             let collation = std::str::from_utf8(row?.get(at + 2)?.as_deref()?).ok()?;
-            // Lengths are in bytes of the session's `character_set_results`.
+            // Lengths are in bytes of `character_set_results`, so the one-character column gives the bytes per
+            // character.
             let character = columns.get(at + 1)?.length.max(1);
             column_of(*columns.get(at)?, character, collation)
         });

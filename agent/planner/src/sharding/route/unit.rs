@@ -193,7 +193,8 @@ impl<'s, 'a> Finder<'_, 's, 'a> {
         let is_distinct = tree.is_distinct(block.node) == Some(true);
         let list = tree.child(block.node, |it| it == NodeKind::SelectList)?;
         let is_whole = match rows {
-            // With a window function, each shard might number equal rows differently.
+            // With a window function the rows do not count as identical copies: each shard might number ties
+            // differently.
             Rows::Everywhere => !tree
                 .descendants(block.query)
                 .any(|it| tree.kind(it) == NodeKind::Over),

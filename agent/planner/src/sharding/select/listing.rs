@@ -45,7 +45,8 @@ impl<'s, 'a> Listing<'s, 'a> {
             Some(node) => Some((node, page(statement, node)?)),
             None => None,
         };
-        // With a LIMIT, one server computes NOW() and the like, so that all rows agree. So few rows are cheap to move.
+        // Leave a LIMIT query that selects NOW() or the like to one server, so that all rows get the same value. The
+        // LIMIT keeps the rows to transfer few.
         if limit.is_some() && !is_repeatable_with_subqueries(tree, sql, list) {
             return None;
         }

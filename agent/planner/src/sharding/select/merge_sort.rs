@@ -52,7 +52,8 @@ pub fn put_keys(listing: &Listing<'_, '_>, splices: &mut Splices) -> Option<Vec<
     Some(order.keys)
 }
 
-/// The DATE and DATETIME columns that a page returns or sorts by. A union zeroes a date that `sql_mode` forbids.
+/// The DATE and DATETIME columns that a LIMIT query returns or sorts by. They need checking, because a union of shards
+/// turns a date that `sql_mode` forbids into zero.
 pub fn page_dates(listing: &Listing<'_, '_>) -> Vec<String> {
     let Listing { statement, all, .. } = *listing;
     let (tree, resolver) = (statement.tree, ColumnResolver { statement, all });
@@ -135,7 +136,7 @@ pub fn key(column: &Column, name: &str) -> Option<(Form, String)> {
         ColumnKind::Binary | ColumnKind::FixedBinary(_) => {
             (Form::Weights, format!("HEX({name}), ':'"))
         }
-        // The weights of these collations have several levels, each of which would need padding.
+        // No sort key for these collations: their weights have several levels, each of which would need padding.
         ColumnKind::Text | ColumnKind::FixedText if column.collation.ends_with("czech_cs") => {
             return None;
         }

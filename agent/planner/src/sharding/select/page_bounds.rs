@@ -59,7 +59,7 @@ pub fn find(listing: &Listing<'_, '_>) -> Result<Option<Bounds>, Refusal> {
     };
     let worthwhile = statement.catalog.rows_worth_a_probe();
     let shards = listing.anchor.shards.len() as u64;
-    // All queries must see the same rows, which NOW() in a condition would prevent.
+    // The probes and the query must see the same rows, so they need a snapshot and no function such as NOW().
     if page.end().saturating_mul(shards - 1) < worthwhile
         || page.count > COUNT_MAX
         || !statement.catalog.has_snapshot()

@@ -113,7 +113,8 @@ fn needs_union(table: &RoutedTable<'_>, set: usize) -> bool {
     match table.shards[..] {
         _ if table.is_copied => false,
         [] => false,
-        // The plan for PREPARE puts every table into its first shard, and cannot ask for types.
+        // Require `is_narrowed` to exclude plans for PREPARE, which use each table's first shard and cannot ask for
+        // types.
         [only] => table.is_narrowed && table.keyspace.shards[only].set != set,
         _ => true,
     }
@@ -149,7 +150,7 @@ impl<'s, 'a> Pushdown<'s, 'a> {
             .iter()
             .filter_map(|it| select_of(statement, *it));
         let mut orders = derived.map(|it| own_order(statement.tree, it));
-        // MySQL keeps the order of a derived table when the query has none of its own.
+        // Do not push down a query without ORDER BY over a sorted derived table: MySQL would keep that table's order.
         let inherits_order =
             shape.order.is_none() && shape.form != Form::Groups && orders.any(|it| it.is_some());
         if inherits_order || !definitions.all(|it| can_run_in_a_shard(statement, it.1)) {

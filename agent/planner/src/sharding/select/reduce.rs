@@ -228,7 +228,7 @@ impl<'s, 'a> Reducer<'s, 'a> {
         if target.is_copied && !self.all[source].is_copied || target.shards.is_empty() {
             return false;
         }
-        // The keys of an unfiltered parent table would exclude no row of its child table.
+        // Do not pass on the keys of a large unfiltered parent table: they would exclude no row of its child table.
         let is_whole = !sizes::has_conditions(self.statement, &self.all[source])
             && self.first_rows[source].is_none();
         let is_large = self.sizes[source]
@@ -343,7 +343,8 @@ impl<'s, 'a> Reducer<'s, 'a> {
         // With few rows, sending their keys is cheaper for the shards than a semi-join.
         let sent = if rows <= FEW_ROWS { edges } else { &wanted[..] };
         let mut columns = source_columns(sent.iter().copied());
-        // Also read primary keys, to find these rows again cheaply. Not for many rows: join keys likely repeat.
+        // Also read primary keys, to find these rows again cheaply. With many rows, read only the join keys, whose
+        // repeats DISTINCT can then remove.
         let expects_repeats = rows > rows_max / 2 && rows > FEW_ROWS;
         let primary = keys::primary(statement, table)?.filter(|it| {
             !expects_repeats

@@ -62,7 +62,8 @@ pub fn derived_with_names(
 fn lost_type(statement: &Statement<'_>, column: &Column) -> Option<String> {
     let definition = &column.definition;
     if column.kind == ColumnKind::Named {
-        // `information_schema` shows four-byte characters as `?`.
+        // `information_schema` shows four-byte characters in members as `?`. Such a column stays text if it is only
+        // returned.
         let may_be_damaged = definition.contains(['?', char::REPLACEMENT_CHARACTER]);
         let stays_text = may_be_damaged && usage(statement, &column.name) == Usage::Listed;
         return (!stays_text).then(|| collated(definition, column));

@@ -77,7 +77,8 @@ fn avoid_subquery_lookups(
             .flat_map(|it| tree.children(*it))
             .map(|it| value_of(tree, it))
         {
-            // In every version, an automatic index on a BIT column matches a string by its bytes, not as a number.
+            // Add 0 to a BIT column: in every version, an automatic index on it compares a string by bytes, not as a
+            // number.
             if !is_semi_join
                 && (ColumnResolver { statement, all })
                     .stored(value)
@@ -97,7 +98,7 @@ fn avoid_subquery_lookups(
             .map(|it| value_of(tree, it))
         {
             let stored = (ColumnResolver { statement, all }).stored(value);
-            // COALESCE would convert an ENUM to a string, and a BIT to a number.
+            // Do not wrap ENUM or BIT columns: COALESCE would convert an ENUM to a string, and a BIT to a number.
             if stored.is_some_and(|it| !matches!(it.1.kind, ColumnKind::Named | ColumnKind::Bit)) {
                 splices.insert(tree.span(value).start, "COALESCE(");
                 splices.insert(tree.span(value).end, ")");

@@ -51,7 +51,7 @@ impl Pushdown<'_, '_> {
         if is_double || self.is_shown(place) {
             return Some(quotient(""));
         }
-        // With ROLLUP, MySQL may round an average before using it in arithmetic.
+        // Give up on ROLLUP, with which MySQL may round an average before using it in arithmetic.
         let has_rollup = self.clause(NodeKind::GroupBy { rollup: true }).is_some();
         if has_rollup || !self.statement.catalog.has_usual_precision() {
             return None;
@@ -63,7 +63,8 @@ impl Pushdown<'_, '_> {
                 .then(|| quotient(" * 1.000000000000"));
         };
         let (top, scale, usage) = self.follow(place, scale)?;
-        // MySQL 9 rounds after each operation, and 8.0 does not. They agree only if one operation's result is shown.
+        // Allow one arithmetic operation if its result is only displayed, and otherwise none. MySQL 9 rounds after each
+        // operation and 8.0 does not, so beyond that they disagree.
         let tree = self.statement.tree;
         let around =
             std::iter::successors(Some(place), |it| self.parent(*it).filter(|_| *it != top));
@@ -122,7 +123,8 @@ impl Pushdown<'_, '_> {
         while let Some(parent) = self.parent(at) {
             match tree.kind(parent) {
                 NodeKind::Sort { .. } => return true,
-                // The columns of any other block may be merged into the outer query's expressions.
+                // Only this block's own derived table counts: MySQL may merge any other into the outer query's
+                // expressions.
                 NodeKind::Derived { .. } | NodeKind::CommonTable => {
                     return tree.children(at).next() == Some(self.block.query);
                 }

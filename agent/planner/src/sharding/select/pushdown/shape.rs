@@ -100,7 +100,7 @@ fn means_the_same_in_a_shard(statement: &Statement<'_>, node: NodeId) -> bool {
             let name = statement.tree.children(node).last().unwrap_or(node);
             !is_taken(&statement.tree.span(name).name_of(statement.sql))
         }
-        // A column may also be named after the text of its expression, and that text differs in a shard's query.
+        // Also reject a name with `(`: it may be derived from an expression's text, which differs in a shard's query.
         NodeKind::Column => !statement
             .column_name(node)
             .is_some_and(|it| is_taken(&it) || it.contains(&b'(')),

@@ -70,8 +70,8 @@ impl Pushdown<'_, '_> {
         }
         let probe = TypeProbe::new(self.part(shard, self.select(shard)), width, &unknown);
         let mut types = self.statement.questions.types(probe).ok()?.iter();
-        // A computed string may adopt the collation of a column that it is compared with, as a literal does. Once
-        // fetched from another server, it keeps its own.
+        // Give up if a computed string may meet another collation. On one server it may adopt the collation of a column
+        // that it is compared with, as a literal does, but once fetched it keeps its own.
         let mut yielding = Vec::new();
         for index in unknown {
             let found = types.next()?.as_ref()?;

@@ -152,7 +152,7 @@ impl Pushdown<'_, '_> {
         if self.shape.form == Form::Rows {
             return self.of_each_row(node, text, source);
         }
-        // MySQL checks that the column depends on the GROUP BY keys only if the shard's query has the GROUP BY.
+        // Require that the shards run the GROUP BY: only then does MySQL check that the column depends on its keys.
         let stored = source.stored(self.statement, self.all);
         let stored = stored.filter(|_| !self.groups_afterwards());
         let group = self.clause(NodeKind::GroupBy { rollup: false })?;
@@ -165,7 +165,7 @@ impl Pushdown<'_, '_> {
                 .insert(tree.span(group).end, [b", ", &name_of(number)[..]].concat());
             return Some(name_of(number));
         }
-        // ANY_VALUE turns an ENUM into text.
+        // ANY_VALUE turns an ENUM into text, so give up unless the column is only returned to the client.
         if column.kind == ColumnKind::Named && usage(self.statement, &column.name) != Usage::Listed
         {
             return None;
@@ -222,7 +222,7 @@ impl Pushdown<'_, '_> {
             _ if self.adds_quotients(call, function) => self.sum_of_quotients(call, function)?,
             Function::Sum => combine("SUM", self.sum(argument)),
             Function::Avg => self.average(call, call)?,
-            // In a derived table, the result would have a weaker collation than on one server.
+            // Do not split MIN or MAX of constant text: read from a derived table, its collation would be weaker.
             Function::Min | Function::Max if self.is_constant_text(argument) => return None,
             Function::Min => combine("MIN", self.column(argument)),
             Function::Max => combine("MAX", self.column(argument)),

@@ -20,8 +20,9 @@ impl Pushdown<'_, '_> {
                 let [item] = items[..] else { return None };
                 let value = self.value(item);
                 let argument = || tree.children(value).last();
-                // Shards evaluate the subquery for every row, and fail if it returns several rows. Inside CASE or IF, a
-                // single server might never have evaluated it for that row.
+                // Push down only a subquery that returns one row or is a whole select item. Shards evaluate it for
+                // every row and fail on several results, while inside CASE or IF a single server might never have
+                // evaluated it.
                 let is_aggregate = matches!(tree.kind(value), NodeKind::Call { .. });
                 let has_one_row = is_aggregate && tree.child(select, is_group_by).is_none();
                 if !has_one_row && !self.list().iter().any(|it| self.value(*it) == node) {
@@ -38,7 +39,7 @@ impl Pushdown<'_, '_> {
                 }
             }
         };
-        // A subquery's value loses parts of its column's type: ENUM members, ZEROFILL, and a TIMESTAMP's time zone.
+        // Accept only types that survive a subquery. It loses ENUM members, ZEROFILL, and a TIMESTAMP's time zone.
         let keeps_type = match column.kind {
             ColumnKind::Integer { .. } | ColumnKind::Decimal => {
                 !column.definition.ends_with("zerofill") && column.definition != "tinyint(1)"

@@ -61,7 +61,8 @@ impl Pushdown<'_, '_> {
         let limit = self.shape.limit.filter(|_| is_row_by_row)?;
         let keys = self.sorts().into_iter().map(|(node, is_descending)| {
             let key = self.sort_key(tree.bare(node))?;
-            // A shard would read a constant number in ORDER BY as a position in its own select list.
+            // Give up on a constant sort key, as a shard would read a number in ORDER BY as a position in its select
+            // list.
             let is_number = matches!(tree.kind(key), NodeKind::Literal(_) | NodeKind::Prefix(_) if self.is_constant(key));
             (!is_number && self.is_plain(key)).then(|| (self.without_aliases(key, splices), is_descending))
         });

@@ -24,7 +24,8 @@ use crate::sharding::select::scan::order_index_hint;
 use crate::sharding::sql::select_item::keep_names;
 use crate::sharding::table::{RoutedTable, identity, keys};
 
-/// The lowest cost assumed for reading a table's first rows. They may be too few, so selective tables go first.
+/// The lowest cost assumed for reading a table's first rows. Those may not fill the page, so this minimum makes the
+/// planner read tables with selective conditions first.
 const COST_MIN: u64 = 500;
 
 pub struct FirstRows<'a> {
@@ -119,7 +120,8 @@ impl<'a> FirstRows<'a> {
     ) -> Option<Vec<u8>> {
         let Statement { tree, names, .. } = statement;
         let query = names.block(names.table(table.id).block).query;
-        // An index ends with the primary key, and can be read in one direction only.
+        // Sort the added key like the last ORDER BY column, so that an index, which ends with the key, still gives the
+        // order.
         let direction: &[u8] = if self.order.last().is_some_and(|it| it.1) {
             b" DESC"
         } else {

@@ -169,7 +169,8 @@ impl<'a> ProbedRows<'a> {
         }
         let shards = self.by_shard();
         table.shards.retain(|it| shards.contains_key(it));
-        // With a snapshot the added conditions are optional, so one shard can use its real, not a derived, table.
+        // The added conditions are required unless the query reads a snapshot. If they are optional, a table in one
+        // shard can be read directly, without a derived table.
         table.reduction.is_required |= shards.is_empty()
             || !statement.catalog.has_snapshot()
             || Scan::of(statement, table).locks();
@@ -214,7 +215,7 @@ impl<'a> ProbedRows<'a> {
             .iter()
             .map(|row| tuple(places.iter().map(|it| &row[*it][..]).collect()));
         let values: BTreeSet<_> = values.collect();
-        // With NULL in the list, IN would never be false.
+        // Leave out NULL: with it in the list, IN would never be false.
         let values: Vec<&[u8]> = values
             .iter()
             .map(Vec::as_slice)

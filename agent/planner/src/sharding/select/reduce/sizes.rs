@@ -148,7 +148,8 @@ pub fn estimate<'a>(
 ) -> Result<(), Refusal> {
     let mut by_set: BTreeMap<usize, Vec<(usize, usize)>> = BTreeMap::new();
     for (index, table) in all.iter().enumerate() {
-        // A view is not replaced by its query only if the user may not read its table; MySQL would refuse the EXPLAIN.
+        // Guess a view's size. A view is still unexpanded only if the user may not read its table, and MySQL would then
+        // refuse the EXPLAIN.
         if table.is_view(statement) {
             sizes[index].get_or_insert(Size::of(ROWS_OF_VIEW, Source::Guess));
         }

@@ -93,7 +93,7 @@ fn tables_of(
     }
     let mut outer = None;
     for node in tree.descendants(condition) {
-        // An aggregate of outer columns belongs to an outer block.
+        // Give up on an aggregate of outer columns: it belongs to an outer block, so a shard cannot compute it here.
         if let NodeKind::Call { function, .. } = tree.kind(node)
             && function.is_aggregate()
             && tree
