@@ -163,7 +163,7 @@ fn announce(started: &watch::Sender<bool>) {
     tracing::info!("the agent is up");
 }
 
-/// Starts the watchdog, and the checks of this host that are too slow to run when the leader asks.
+/// Starts the systemd watchdog, and the host checks that are too slow to run during a coordinator's request.
 fn start_checks(
     config: &Config,
     topology: &Topology,

@@ -152,7 +152,7 @@ fn run(config: Config, path: PathBuf) -> anyhow::Result<()> {
         .block_on(Box::pin(app::run(config, path)))
 }
 
-/// For control alone; the router has threads of its own.
+/// The number of threads for the agent's control tasks. The router has threads of its own.
 const CONTROL_THREADS: usize = 2;
 
 fn run_guard(args: &ConfigArgs) -> ExitCode {
@@ -186,7 +186,7 @@ fn hash_password(name: &str) -> anyhow::Result<()> {
     print(&users::render(&[user])?)
 }
 
-/// A reader that has gone away is told by an error, not by a panic.
+/// Writes to standard output. Unlike `print!`, it returns an error instead of panicking if the pipe is closed.
 fn print(text: &str) -> anyhow::Result<()> {
     io::stdout()
         .write_all(text.as_bytes())

@@ -58,7 +58,8 @@ impl Recovery {
         })
     }
 
-    /// Whether this replica set has shards. If not, it may be a move's clone, whose source decides its XA branches.
+    /// Whether this replica set has shards. Without any, it may be a clone made to move shards, and the outcome of its
+    /// prepared XA branches is then decided on the replica set that it was cloned from.
     fn has_shards(&self) -> bool {
         let (snapshot, reports) = (self.topology.load(), self.reports.borrow());
         let mut shards = snapshot.keyspaces.iter().flat_map(|it| &it.shards);
@@ -82,7 +83,8 @@ impl Recovery {
                 continue;
             }
             let looked = async {
-                // A new connection may see different data, for example after a restore.
+                // Check the tables again on a new connection, which may see different data, for example after a
+                // restore.
                 let (mut open, is_new) = match conn.take() {
                     Some(open) => (open, false),
                     None => (self.connect().await?, true),

@@ -76,7 +76,8 @@ impl Dispatcher {
         request: &AgentRequest,
         stream: Stream,
     ) -> Result<Option<AgentAnswer>, String> {
-        // Other routers' requests are relayed on the routers' stream, so its requests get no access to the tablet.
+        // Only requests on the tablet's gRPC stream may use the tablet: the router's stream also relays other routers'
+        // requests.
         let tablet = self.tablet.as_ref().filter(|_| stream == Stream::Tablet);
         let tablet = tablet.ok_or(UNSUPPORTED);
         let mut answer = AgentAnswer::default();

@@ -242,7 +242,8 @@ impl Needs {
     }
 }
 
-/// The users from this router's own file, and each user's connection count. The snapshot has the coordinators' users.
+/// The users from this router's own file, and each user's connection count. Users that the coordinators store are
+/// in the routing snapshot instead.
 #[derive(Debug)]
 pub struct Directory {
     own: ArcSwap<BTreeMap<String, Arc<Known>>>,

@@ -27,7 +27,7 @@ pub fn append_key(sql: &[u8], options: &LexOptions, key: &mut Vec<u8>) {
 /// The key of `sql` for a log: also without optimizer hints, which can hold literals, and without whatever may be a
 /// password. It ends in `...` where it is cut off, at about `length_max` bytes.
 pub fn redact(sql: &[u8], options: &LexOptions, length_max: usize) -> String {
-    // A password may be written like a name: in double quotes under ANSI_QUOTES, or by mistake.
+    // Check whether the statement may hold a password, which can look like a name (under ANSI_QUOTES, or by mistake).
     let may_have_password = std::cell::LazyCell::new(|| {
         let has_password = |it: Statement| {
             matches!(

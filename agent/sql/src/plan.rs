@@ -47,7 +47,7 @@ pub enum Plan {
 pub enum Access {
     /// Any tablet that the session's target allows.
     Read,
-    /// The primary only. On a `@replica` target the server's own read-only error is the answer.
+    /// The primary only. If the session targets `@replica`, the client gets the replica's own read-only error.
     Write,
     /// The session's last connection, which has its locks, prepared statements and warnings; else the primary.
     Affine,

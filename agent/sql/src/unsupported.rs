@@ -58,7 +58,8 @@ unsupported! {
         "The router does not let clients administer a database host; the agents do that: see vtctl help"),
     FlushServer(1227, b"42000",
         "The router does not support this FLUSH; leave it out: the agents administer the database hosts, and privileges take effect without it"),
-    /// No user's server account has this privilege, so the message suggests no grant. mysqldump sends it by default.
+    /// FLUSH TABLES, which mysqldump sends by default. No user can have its privilege, so the message suggests no
+    /// grant.
     FlushTables(1227, b"42000",
         "The router does not support FLUSH TABLES, whatever privileges the user has; run mysqldump with --single-transaction \
         --set-gtid-purged=OFF, and without --source-data, --lock-all-tables and --flush-logs"),
@@ -70,7 +71,7 @@ unsupported! {
         a temporary table"),
     SetGlobal(1227, b"42000",
         "The router does not let clients set global variables; the agents manage each server's configuration"),
-    /// By default, mysqldump sets both `SQL_LOG_BIN` and `GTID_PURGED` for a server with GTIDs.
+    /// Setting `SQL_LOG_BIN` or `GTID_PURGED`. By default, a mysqldump of a server with GTIDs sets both.
     SetOfDump(1227, b"42000",
         "The router does not let clients set sql_log_bin or gtid_purged: replicas would lack the rows; load a dump \
         with: vtctl keyspace import NAME FILE"),

@@ -152,7 +152,7 @@ impl Form {
                 tag(BINARY, column),
                 text.tagged(column)
             ),
-            // The reading session has the writing session's settings, so a date that is invalid here is invalid there.
+            // Refuse a date that is invalid here: the session that will write it has the same settings as this one.
             Form::Date | Form::DateTime => unless(format!("ISNULL(CAST({utf8} AS DATETIME(6)))")),
             // Refuse times in the hour that repeats when clocks go back: a derived table keeps only the local time.
             Form::Timestamp => unless(format!(
@@ -207,7 +207,7 @@ impl Value<'_> {
             Value::Double(digits) => format!("{digits}e0"),
             Value::Bytes(bytes) => string("binary", bytes),
             Value::Text { charset, bytes } => string(charset, bytes),
-            // A date with zero parts is an error as a typed literal, even where it may be stored.
+            // Write a date with zero parts as a plain string: `DATE'..'` would fail, even where the date may be stored.
             Value::Temporal("DATE" | "TIMESTAMP", text) if text.contains("-00") => {
                 format!("'{text}'")
             }

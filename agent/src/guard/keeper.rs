@@ -24,7 +24,7 @@ const TERMINATE_TIMEOUT: Duration = Duration::from_secs(60);
 const HANDOVER_TIMEOUT: Duration = Duration::from_secs(10);
 /// How often the guard checks whether the primary has handed over.
 const HANDOVER_LOOK: Duration = Duration::from_millis(50);
-/// How often the status is sent during a switchover, to detect lost subscribers. A switchover needs a subscriber.
+/// How often the guard sends its status while it waits for a switchover, to notice if the subscribed agent is gone.
 const HANDOVER_WORD: Duration = Duration::from_secs(1);
 /// The longest timeout for a clean shutdown that a request may specify.
 const STOP_TIMEOUT_MAX: Duration = Duration::from_secs(3600);

@@ -89,7 +89,7 @@ pub fn statements(passwords: &Passwords) -> Result<String, PasswordError> {
 /// Statements that give the accounts of restored data this host's passwords, which may differ from the backup's.
 pub(crate) fn after_restore(file: &PasswordFile) -> Result<Vec<String>, PasswordError> {
     let mut lines = vec!["SET SESSION group_concat_max_len = 16777216".to_owned()];
-    // A backup taken during a password change has secondary passwords, which the supervisor then discards.
+    // Mark the passwords as unknown, so that the supervisor discards any secondary passwords that the backup had.
     let unknown = passwords::attribute(passwords::UNKNOWN);
     let lock = format!(" ACCOUNT LOCK {}", super::quoted(&unknown));
     for (user, host, password) in [

@@ -108,7 +108,8 @@ impl Settings {
         }
         text.push_str("[mysqld]\n");
         for (key, value) in safe_settings::corrections(&include_text(self.include.as_deref())) {
-            // `loose_`, because not every MySQL release knows all of these settings.
+            // The `loose_` prefix makes mysqld ignore a setting that it does not know; not every release has all of
+            // these.
             let _ = writeln!(text, "loose_{key}={value}");
         }
         for (key, value) in owned {
@@ -138,7 +139,8 @@ impl Settings {
                 "ARCHIVE,BLACKHOLE,CSV,FEDERATED,MRG_MYISAM",
             ),
             ("innodb_log_buffer_size", "16M"),
-            // A connection uses only one of the cache's instances, and a join over 16 shards opens dozens of tables.
+            // Use few, large table cache instances: a connection uses only one, and a join over 16 shards opens dozens
+            // of tables.
             ("table_open_cache", "2000"),
             ("table_open_cache_instances", "4"),
             ("table_definition_cache", "1000"),
@@ -164,7 +166,7 @@ impl Settings {
         let pool = self.innodb_buffer_pool_size.as_deref().unwrap_or("128M");
         defaults.push(("innodb_buffer_pool_size", pool.to_owned()));
         if self.version.has_native_foreign_keys_setting() {
-            // `loose_`, because Oracle plans to remove this setting.
+            // The `loose_` prefix lets mysqld start even without this setting, which Oracle plans to remove.
             defaults.push(("loose_innodb_native_foreign_keys", "ON".to_owned()));
         }
         if self.version.has_redo_log_capacity() {
@@ -302,7 +304,8 @@ const FIXED: &[(&str, &str)] = &[
     // An old SET PERSIST must not change the replication settings.
     ("persisted_globals_load", "OFF"),
     ("secure_file_priv", "NULL"),
-    // The client reads the file with its own permissions, and only if it enabled LOCAL INFILE at login.
+    // LOAD DATA LOCAL is safe: the client reads the file with its own permissions, and only if it allowed that at
+    // login.
     ("local_infile", "ON"),
     // The router's account has rights on every schema but the internal ones.
     ("partial_revokes", "ON"),

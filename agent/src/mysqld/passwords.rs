@@ -159,7 +159,7 @@ pub fn are_pending(config: &Config) -> bool {
     let Some((_, mysqld)) = &config.tablet else {
         return false;
     };
-    // Restored data has the passwords that were current when its restore began.
+    // A password change must wait for a restore in progress, whose data has the passwords from when it began.
     let staged = staged::leftovers(&Layout::new(&config.data_dir, Some(&mysqld.data_dir)));
     !credentials.are_accepted()
         || credentials.admin.expose() != file.admin.used

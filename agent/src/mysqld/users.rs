@@ -194,19 +194,21 @@ impl Account {
         let is_administrator = user.rights_everywhere().admin;
         account.hides_monitoring = !is_administrator && account.everywhere.contains("SELECT");
         let has = |right: fn(&Rights) -> bool| user.grants.values().any(right);
-        // Routers of release 0.3 send XA RECOVER with the user's own account.
+        // Writers need XA_RECOVER_ADMIN while routers of release 0.3 remain, which send XA RECOVER with the user's
+        // account.
         let mut sets = snapshot.replica_sets.iter();
         let has_old_routers = sets.any(|it| !it.has_keyspace_accounts);
         if is_administrator || has_old_routers && has(|it| it.write || it.admin) {
             account.everywhere.insert(XA.to_owned());
         }
-        // Routers use the decision and gate tables in the user's transaction, for atomic commits and snapshots.
+        // Grant access to the internal tables that routers use in a user's transaction, for atomic commits and
+        // snapshots.
         let mut grant = |table: &str, word: &str| {
             let key = (SCHEMA.to_owned(), table.to_owned());
             account.tables.insert(key, [word.to_owned()].into());
         };
         grant(GATE, "SELECT");
-        // CREATE TABLE ... SELECT writes too.
+        // The `ddl` right counts as writing here, because CREATE TABLE ... SELECT writes rows too.
         if has(|it| it.write || it.ddl || it.admin) {
             grant(DECISIONS, "INSERT");
         }

@@ -42,7 +42,8 @@ impl Peer {
         Ok(self.0.query(sql, STATEMENT_LIMIT).await?)
     }
 
-    /// Returns which of these commits happened. The others never will: the INSERT waits for uncommitted decision rows.
+    /// Returns which of these atomic commits happened. The others can never commit afterwards: this inserts a decision
+    /// row for each of them, after waiting for any uncommitted decision row.
     pub(super) async fn committed(
         &mut self,
         ids: &[CommitId],
@@ -78,7 +79,8 @@ impl Peer {
 
     /// Returns the transactions that have a prepared branch on this peer.
     pub(super) async fn prepared(&mut self) -> anyhow::Result<BTreeSet<CommitId>> {
-        // Verify the primary before the query too: a replica promoted just after it would have given a stale list.
+        // Check before the query too that the peer is primary: a replica promoted just after it would give a stale
+        // list.
         self.prove_primary().await?;
         let rows = self.run("XA RECOVER").await?;
         // The semi-sync acknowledgement of this check's write also covers every XA COMMIT before it.

@@ -34,7 +34,7 @@ pub(super) async fn make_ready(conn: &mut AdminConn) -> Result<bool, AdminError>
 async fn create(conn: &mut AdminConn) -> Result<(), AdminError> {
     for statement in [
         format!("CREATE DATABASE IF NOT EXISTS {SCHEMA}"),
-        // Restores read the first two columns from the binary log.
+        // Keep the first two columns in place, because restores read them from the binary log.
         format!(
             "CREATE TABLE IF NOT EXISTS {SCHEMA}.{DECISIONS} (id CHAR(32) NOT NULL PRIMARY KEY, participants TEXT NOT NULL, \
              asked BIGINT UNSIGNED NOT NULL DEFAULT 0) ENGINE = InnoDB CHARACTER SET ascii COLLATE ascii_bin"

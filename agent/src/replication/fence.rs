@@ -92,7 +92,9 @@ pub async fn close_for_demotion(
     closed?;
     // Check for open XA transactions before prepared ones, because a read-only server also accepts XA PREPARE.
     if !is_cut && (has_open_xa(conn).await? || has_prepared(conn).await?) {
-        // An XA transaction began meanwhile. Re-enable writes, as read-only is not reported yet; the retry will see it.
+        // An XA transaction began meanwhile. Re-enable writes, which is safe as read-only was not reported yet, and
+        // fail.
+        // The next attempt will find that transaction.
         open_for_agent(conn).await?;
         open_for_all(conn).await?;
         return Err(CloseError::Prepared);

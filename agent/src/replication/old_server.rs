@@ -140,7 +140,7 @@ async fn fetch_again(conn: &mut AdminConn) -> Result<(), StatusError> {
             let statement = format!("CHANGE REPLICATION SOURCE TO {}", place(&name, offset));
             return run(conn, &statement).await;
         }
-        // The applier checks its UNTIL condition only before the next event, and there may be none.
+        // Stop an idle applier explicitly: it checks its UNTIL condition only before the next event, and none may come.
         let state = text(row, "Replica_SQL_Running_State").unwrap_or_default();
         if state.contains("has read all relay log") {
             run(conn, "STOP REPLICA SQL_THREAD").await?

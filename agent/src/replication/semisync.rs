@@ -8,7 +8,7 @@ use crate::mysqld::{
     version::{OLDEST, Version},
 };
 
-/// The longest semi-sync timeout that mysqld accepts, in ms. A shorter one would be a wall-clock deadline.
+/// The longest semi-sync timeout that mysqld accepts, in ms. After the timeout, commits would need no acknowledgement.
 const TIMEOUT_MS: u64 = 1_000_000_000_000_000_000;
 /// The timeout for switching semi-sync. Turning it off waits up to a second for the ack receiver thread.
 const SWITCH_LIMIT: Duration = Duration::from_secs(4);

@@ -160,7 +160,7 @@ pub async fn observe(
     let received = executed.union(&gtid_set(&retrieved.unwrap_or_default())?);
     if let (Some(channel), Some(row)) = (&mut channel, &row) {
         let ages: Ages = first(ages)?.unwrap_or_default();
-        // A source without GTIDs gives no GTID sets to compare.
+        // A source without GTIDs has no GTID sets to compare, so also require that no transaction is being applied.
         let foreign = channel.foreign.as_ref();
         let is_counted = foreign.is_none_or(|it| it.applied.is_none());
         let is_caught_up = received == executed && (is_counted || ages.2.is_none());

@@ -88,7 +88,7 @@ impl ProbeLocation {
     /// Once a separate disk is found it is kept, because a failing disk may not even report its device id.
     fn directory(&mut self) -> &Path {
         let layout = &self.layout;
-        // A data directory must stay empty while it is being initialised.
+        // Use mysqld's data directory only once it is initialised, because it must stay empty until then.
         let is_apart = || {
             layout.is_prepared().unwrap_or(false)
                 && (self.device)(&layout.mysql_dir) != (self.device)(&layout.data_dir)

@@ -14,10 +14,10 @@ impl Supervisor {
         if let Ok(order) = self.installs.try_recv()
             && !order.outcome.is_closed()
         {
-            // The desired state that allows the install may have only just arrived.
+            // First take the newest desired state, because the one that allows this install may have only just arrived.
             self.take_arrival().await;
             let outcome = Box::pin(self.install(order.staged, order.epoch)).await;
-            // The restore job may have been cancelled, so that nobody waits for the result.
+            // Ignore a failed send: the restore job may have been cancelled, so that nobody waits for the result.
             let _ = order.outcome.send(outcome);
         }
     }

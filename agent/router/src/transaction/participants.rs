@@ -1,5 +1,5 @@
-//! The participants on further replica sets: which one gets a statement, how it joins, and how the loss of one affects
-//! the others.
+//! A transaction's participants, which are its connections to replica sets other than the first: which participant
+//! gets a statement, how it joins the transaction, and how losing one participant affects the others.
 
 use std::rc::Rc;
 
@@ -60,7 +60,7 @@ impl Transaction {
             return known;
         }
         let lease = own.lease.as_ref().filter(|_| own.is_bound())?;
-        // An XA transaction belongs to one server, and so do user variables.
+        // Stay on the session's own connection in an XA transaction, or to read user variables: both exist only there.
         let is_elsewhere = lease.place.replica_set != *target.replica_set
             && own.pins.xa == Xa::None
             && !(own.pins.state && request.traits.intersects(Traits::READS_USER_VARIABLE));
@@ -94,7 +94,7 @@ impl Transaction {
         })
     }
 
-    /// The statements with which participant `index` joins the transaction. `first` is the first one's replica set.
+    /// The statements with which participant `index` joins the transaction, which began on the replica set `first`.
     pub(super) fn joining(
         &mut self,
         worker: &Worker,
@@ -193,7 +193,7 @@ impl Transaction {
         };
         own.statements.append(&mut state.statements);
         self.last = Some(index);
-        // ROW_COUNT() of the session's own connection is no longer that of the last statement.
+        // Count the statement for the session's own connection too, to mark that connection's ROW_COUNT() as stale.
         own.answered += 1;
         result
     }
@@ -270,7 +270,7 @@ pub(super) async fn join(
     (state.has_written, state.joined) = (false, joining.joined.clone().map(Box::new));
     for sql in &joining.statements {
         let mut begin = internal::request(sql, state)?;
-        // For the router a branch is a transaction like any other until it is prepared.
+        // Drop the XA traits: the router treats its own XA branch as an ordinary transaction until it is prepared.
         begin.traits = begin.traits.without(Traits::OF_XA | Traits::MAY_COMMIT);
         begin.target.clone_from(&request.target);
         begin.schemas.clear();

@@ -36,7 +36,8 @@ impl Transaction {
                 (Err(error), Savepoint::RollBack) if error.code() == NO_SUCH_SAVEPOINT => {
                     settle::release(worker, state);
                 }
-                // The participant's work before the savepoint is lost, or can no longer be separated from later work.
+                // Fail the whole transaction: this participant's work is lost, or can no longer be split at the
+                // savepoint.
                 (Err(error), _) if error.code() != NO_SUCH_SAVEPOINT => {
                     let replica_set = participant.replica_set.to_string();
                     settle::release(worker, state);
@@ -60,7 +61,8 @@ impl Transaction {
         BeforeStatement { writer }
     }
 
-    /// Call after undoing a failed statement. If the undo failed, rolls back the whole transaction, so no half commits.
+    /// Call after undoing a failed statement. If the undo failed, rolls back the whole transaction, so that a partly
+    /// applied statement is never committed.
     pub fn after_undo(
         &mut self,
         worker: &Worker,

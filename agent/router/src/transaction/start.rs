@@ -205,7 +205,7 @@ impl Transaction {
         if !must_move(worker, own, request) {
             return Ok(());
         }
-        // Move the client's own transaction, even if the first statement is a lookup.
+        // Get the statements that begin the client's own transaction, even if this request is a vindex lookup.
         let beginning = self.beginning(own);
         let mut moved = own.fork();
         for sql in &beginning {

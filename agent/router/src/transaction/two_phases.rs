@@ -65,7 +65,7 @@ impl Transaction {
                 FailureOutcome::Committed => {
                     worker.metrics.count_commit(CommitOutcome::unknown);
                     self.release_others(worker);
-                    // COMMIT AND CHAIN has begun another transaction.
+                    // If the statement was COMMIT AND CHAIN, roll back the new transaction that it began.
                     if own.is_in_transaction() {
                         self.roll_back_first(worker, own).await;
                     }
@@ -89,7 +89,8 @@ impl Transaction {
                     worker.metrics.count_commit(CommitOutcome::unknown);
                     tracing::warn!(id = %plan.id, %error, "the outcome of an atomic commit is unknown; the agents will end its branches");
                     self.release_others(worker);
-                    // The first participant's transaction may still be open, making agents wait for its decision row.
+                    // Roll back the first participant: if its transaction is still open, agents wait for its decision
+                    // row.
                     self.roll_back_first(worker, own).await;
                     return Err(CommitError::Unknown(first).into());
                 }
@@ -184,7 +185,7 @@ async fn act(
         }
         (Action::WriteDecision, _) => {
             run_step(worker, state, &plan.id.insert_decision(&plan.prepared_at)).await?;
-            // Without an open transaction the decision row is committed already, and no branch may be prepared.
+            // Fail if no transaction is open: the decision row was then committed too early to prepare any branch.
             state.is_in_transaction().then_some(()).ok_or(lost)
         }
         (Action::End | Action::EndWithReceipt, xid) => {

@@ -49,7 +49,7 @@ async fn make_account(server: &Mysqld, router: &TestRouter, name: &str) {
 /// Starts a statement as this user, and returns once it is waiting for the user's server account.
 async fn ask_early(router: &TestRouter, name: &str) -> JoinHandle<Result<Option<String>, Error>> {
     let mut onlooker = router.connect().await;
-    // Set both options, or the driver would query the server for them while it connects.
+    // Set both `max_allowed_packet` and `wait_timeout`, or the driver would query the server for them at login.
     let options = router
         .options("shop")
         .user(Some(name))

@@ -181,7 +181,7 @@ async fn a_switchover_causes_no_errors_outside_transactions() {
         rows
     });
     wait_for_held(&router, 1).await;
-    // An open transaction may still commit.
+    // While new statements wait for the switchover, a transaction that is already open can still commit.
     in_transaction.query_drop("COMMIT").await.unwrap();
     old.admin()
         .await
@@ -221,7 +221,7 @@ fn held_seconds(router: &TestRouter) -> String {
         .to_owned()
 }
 
-/// At most one write passes every 4 ms, over all sessions.
+/// Shortly before a switchover, the router lets at most one write through every 4 ms, over all sessions.
 #[tokio::test(flavor = "multi_thread")]
 async fn writes_are_throttled_shortly_before_a_switchover() {
     const WRITERS: u32 = 4;

@@ -62,7 +62,7 @@ async fn idle_connections_to_a_replaced_hanging_primary_are_not_all_tried() {
     let mut former = Vec::new();
     for _ in 0..2 {
         let mut app = router.connect().await;
-        // The next session on this connection has to undo this setting first.
+        // Change a setting, so that the router must reset this connection before another session can use it.
         app.query_drop("SET sort_buffer_size = 300000")
             .await
             .unwrap();
@@ -74,7 +74,7 @@ async fn idle_connections_to_a_replaced_hanging_primary_are_not_all_tried() {
         app.query_drop("COMMIT").await.unwrap();
         app.disconnect().await.unwrap();
     }
-    // A new session has no connection of its own yet.
+    // Use a new session, which has no server connection yet and must take one from the pool.
     let port = router.handle.local_address().port();
     let mut app = RawClient::login(port, NEW, "caching_sha2_password");
     old.freeze();
@@ -85,6 +85,6 @@ async fn idle_connections_to_a_replaced_hanging_primary_are_not_all_tried() {
     let next = snapshot(2, 2, Serving, Some(new.endpoint()), &[]);
     assert!(router.topology.publish(next));
     assert_eq!(app.read_answer(Answer::Results).0.error, None);
-    // Three seconds are enough to try only one hanging connection.
+    // Finishing within three seconds shows that the router tried at most one hanging connection.
     assert!(before.elapsed() < Duration::from_secs(3));
 }

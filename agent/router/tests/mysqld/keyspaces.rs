@@ -234,7 +234,7 @@ async fn clients_blocked_on_a_table_leave_pool_connections_for_other_keyspaces()
     router.topology.publish(with_stock(serving, "rs0"));
     let mut admin = server.admin().await;
     run(&mut admin, &["LOCK TABLES shop.product WRITE"]).await;
-    // The driver runs a query when it connects, so all connect before the first one waits.
+    // Connect all sessions before any waits for the table lock, because the driver runs a query when it connects.
     let mut sessions = Vec::new();
     for _ in 0..CLIENTS {
         sessions.push(router.connect().await);

@@ -178,7 +178,7 @@ async fn the_statement_of_a_disconnected_client_is_killed() {
     let router = TestRouter::start(&server, |config| config.pool.connections = 2);
     let mut admin = server.admin().await;
     let port = router.handle.local_address().port();
-    // More clients than the pool has connections, one after the other.
+    // Use more clients than the pool has connections, so that leaking one per client would exhaust the pool.
     for _ in 0..5 {
         let mut leaver = RawClient::login(port, NEW, "caching_sha2_password");
         let mut wire = Vec::new();

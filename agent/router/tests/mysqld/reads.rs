@@ -471,7 +471,7 @@ async fn found_rows_and_warnings_of_a_replica_read_stay_available() {
         app.query_drop("SELECT * FROM product LIMIT 3")
             .await
             .unwrap();
-        // The router caches the replica's position for one second.
+        // Wait until the router's cached position of the replica expires, which takes one second.
         tokio::time::sleep(Duration::from_millis(1_100)).await;
         let rows: Option<i64> = app.query_first("SELECT FOUND_ROWS()").await.unwrap();
         assert_eq!(rows, Some(3), "{database}");

@@ -74,7 +74,7 @@ async fn unknown_names_and_unsupported_statements_return_errors() {
     ] {
         assert_eq!(code(app.query_drop(refused).await), 1235);
     }
-    // Dumps begin with this statement.
+    // CREATE DATABASE IF NOT EXISTS is accepted for an existing keyspace, because dumps begin with it.
     let there =
         "CREATE DATABASE /*!32312 IF NOT EXISTS*/ `shop` /*!40100 DEFAULT CHARACTER SET utf8mb4 */";
     app.query_drop(there).await.unwrap();
@@ -240,8 +240,8 @@ async fn each_session_keeps_its_own_collation() {
     assert_eq!(own, "utf8mb4|utf8mb4_bin|0");
 }
 
-/// Sixty sessions each need the only connection for 50 ms, and may wait at most 200 ms. How soon the router has learned
-/// the pool's throughput depends on the machine.
+/// Sixty sessions each need the only connection for 50 ms, and may wait at most 200 ms. The test's time limit is long,
+/// because a slow machine delays the router's estimate of the pool's throughput.
 #[tokio::test]
 async fn a_statement_that_would_time_out_in_the_pool_queue_is_refused_at_once() {
     const LIMIT: Duration = Duration::from_secs(60);
@@ -485,7 +485,7 @@ async fn an_idle_transaction_is_rolled_back_at_the_time_limit() {
     for statement in ["SET @mine = 7", "BEGIN", "UPDATE product SET amount = 4"] {
         forgetful.query_drop(statement).await.unwrap();
     }
-    // This waits for the row lock, and gets it although the idle session sends nothing.
+    // This UPDATE waits for the idle session's row lock, and gets it when that session's transaction times out.
     other
         .query_drop("UPDATE product SET amount = amount + 10")
         .await

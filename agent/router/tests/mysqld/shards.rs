@@ -376,7 +376,7 @@ async fn rows_sent_between_servers_have_a_byte_limit() {
         .query_drop(format!("SELECT amount, {ranks}"))
         .await;
     assert!(format!("{refused:?}").contains("shipped_max_mb") && code(refused) == 1104);
-    // A join on the sharding key runs in the shards, and ships only what the answer may need.
+    // A join on the sharding key runs in the shards, so only rows that the result may need are copied between servers.
     let join = "SELECT p.name, q.amount FROM product p JOIN product q ON q.id = p.id \
                 WHERE EXISTS (SELECT 1 FROM product r WHERE r.id = p.id) ORDER BY p.id DESC LIMIT 3";
     let lifted = format!("SELECT /*vt+ IGNORE_MAX_MEMORY_ROWS */ {ranks}");

@@ -191,7 +191,7 @@ async fn a_span_records_the_time_spent_waiting_for_the_primary() {
     };
     let told = attributes(&span);
     let waited = |what: &str| Duration::from_micros(told[what].parse().unwrap());
-    // Allow for half of the time: the statement was sent a moment after the primary became unavailable.
+    // Expect only half of the outage as waiting time, because the statement was sent after the outage began.
     assert!(
         waited("vitrail.wait.primary_us") > HELD_TIME / 2,
         "{told:?}"
@@ -225,7 +225,8 @@ async fn a_clients_traceparent_becomes_the_parent_of_its_spans() {
     );
     assert_eq!(traced.texts("4711").await, [expected]);
 
-    // A prepared statement's SQL is unchanged. Its first execution joins that trace, later ones only via an attribute.
+    // A prepared statement's SQL is sent unchanged. Its first execution joins the trace named in its comment; later
+    // executions join a trace only through a `traceparent` query attribute.
     let text = format!("SELECT ?, 4712 /*traceparent='{SAMPLED}'*/");
     let (_, wire) = client.command(CommandByte::STMT_PREPARE, text.as_bytes(), Answer::Prepare);
     let id = wire[5..9].to_vec();

@@ -12,7 +12,7 @@ const TABLE_ACCESS_DENIED: u16 = 1142;
 const DATABASE_ACCESS_DENIED: u16 = 1044;
 const ACCESS_DENIED: u16 = 1045;
 const USER_LIMIT_REACHED: u16 = 1226;
-/// Changes of users apply at once in these tests, not within a second as in a cluster. This allows for a busy machine.
+/// How long to wait for a change of users. It applies at once in these tests, but the machine may be busy.
 const PATIENCE: Duration = Duration::from_secs(20);
 
 async fn login(router: &TestRouter, user: &'static str, database: &str) -> Result<Conn, Error> {

@@ -54,7 +54,7 @@ async fn xa_statements_wait_for_the_new_primary_and_need_a_recorded_owner() {
     let insert = "INSERT INTO product (name) VALUES ('c')";
     assert_eq!(code(app.query_drop(insert).await), 1792);
 
-    // The next checks reuse a server, because the gate may start no further ones.
+    // The next checks reuse this server, to limit the number of servers that the test suite starts.
     let reopen = "SET GLOBAL read_only = OFF; XA ROLLBACK 'a'";
     old.admin().await.query_drop(reopen).await.unwrap();
     xa_start_fails_if_its_owner_cannot_be_recorded(&old).await;

@@ -50,7 +50,7 @@ pub(super) struct Scanner<'a> {
     listing: u64,
     expected: Expected,
     name: Option<Name>,
-    /// The keyword of the token before, and whether a dot or a user variable stood there.
+    /// The previous token's keyword. The next two fields hold its symbol and its kind.
     previous: Keyword,
     previous_symbol: u8,
     previous_kind: TokenKind,
@@ -135,7 +135,8 @@ impl<'a> Scanner<'a> {
         }
         self.finish_name(0);
         if self.head.is_program {
-            // A stored program's body does not run now, so drop its traits. Only `OTHER_ENGINE` is never allowed.
+            // A stored program's body does not run now, so drop its traits, except `OTHER_ENGINE`, which is always
+            // refused.
             let of_body = self.traits;
             self.traits = self.head.traits;
             if of_body.contains(Traits::OTHER_ENGINE) {
@@ -519,7 +520,7 @@ impl<'a> Scanner<'a> {
             | K::Set
             | K::Window
             | K::Union => self.close_list(),
-            // VALUES may also be the function, in the middle of a list.
+            // VALUES does not end a table list, because it may be the function VALUES() in the middle of one.
             K::Values => self.expected = Expected::Nothing,
             K::Begin | K::Row | K::Do => {
                 self.in_program_body = self.head.is_program;

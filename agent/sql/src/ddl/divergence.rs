@@ -9,7 +9,8 @@ use crate::cursor::Cursor;
 use crate::splice::quoted_name;
 use crate::value::string;
 
-/// SQL condition: the table has no primary key, so row order differs by server. Counters can differ after a rollback.
+/// SQL condition: the table has no primary key, so each server may read its rows in a different order. (The next
+/// condition finds AUTO_INCREMENT columns, whose counters can differ between servers after a rollback.)
 const IS_UNORDERED: &str = "SUM(column_key = 'PRI') = 0";
 const IS_NUMBERED: &str = "extra LIKE '%auto_increment%'";
 const COPY_ADVICE: &str = "Create a table LIKE it, alter that, fill it with INSERT ... SELECT and rename both; see docs/operations/add-a-primary-key.md";
@@ -79,7 +80,8 @@ impl Divergence {
             own.row = Some(format!("{0} IS NULL OR {0} = 0", quoted_name(&name)));
             own.reason += "First UPDATE the rows that have NULL or 0 in that column";
         } else if is_copy {
-            // ALGORITHM=COPY reads the rows with one thread.
+            // ALGORITHM=COPY reads rows in order with one thread, so it is safe with a primary key and no
+            // AUTO_INCREMENT yet.
             own.definition = Some(format!("{IS_UNORDERED} OR SUM({IS_NUMBERED}) > 0"));
             own.reason += COPY_ADVICE;
         } else {

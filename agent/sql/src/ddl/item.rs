@@ -127,7 +127,8 @@ impl TableItem {
 impl ColumnDefinition {
     pub(super) fn read(words: Words<'_>) -> Option<Box<Self>> {
         let (name, count) = (words.name_at(0)?, words.items.len());
-        // The names after REFERENCES and AFTER may look like attributes.
+        // Stop looking for column attributes at REFERENCES or AFTER, because the names that follow may look like
+        // attributes.
         let ends = |at: &usize| {
             *at >= 2 && (words.is(*at, "REFERENCES") || words.is(*at, "AFTER") && at + 2 == count)
         };

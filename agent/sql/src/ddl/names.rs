@@ -55,7 +55,7 @@ pub fn decode<'a>(text: &'a [u8], charset: &str) -> Cow<'a, str> {
         return String::from_utf8_lossy(text);
     }
     let class = match charset {
-        // The second byte of a character can be an ASCII letter.
+        // Split euckr like gbk, because the second byte of one of its characters can be an ASCII letter.
         "euckr" => ClientCharset::Gbk,
         _ => ClientCharset::from_name(charset.as_bytes()),
     };

@@ -95,7 +95,8 @@ impl AlterSettings {
                 let (name, value) = assignment.split_once(" = ")?;
                 settings.set(name, value.trim_matches('\''))?;
             }
-            // The statement is checked with the default rules for strings, so it must also run with them.
+            // Reject NO_BACKSLASH_ESCAPES: the statement is checked with backslash escapes on, so it must also run that
+            // way.
             let mode = settings.get("sql_mode").unwrap_or_default();
             let is_read_alike = !LexOptions::default()
                 .with_sql_mode(mode.as_bytes())

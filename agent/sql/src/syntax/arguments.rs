@@ -137,7 +137,8 @@ impl<'p, 'a> ArgumentParser<'p, 'a> {
         }
         let mut by = self.parser.interval_alone()?;
         if self.parser.nodes[by].kind != NodeKind::Interval {
-            // This was the function INTERVAL(), not a time interval.
+            // The parser found a call of the function INTERVAL(), not a time interval, so parse the rest of the
+            // expression.
             by = self.parser.expression_from(by)?;
         }
         self.parser.nodes.add(&mut self.children, by);

@@ -41,7 +41,7 @@ impl Parser<'_> {
         }
     }
 
-    /// INTERSECT binds tighter than UNION and EXCEPT.
+    /// Parses the set operations that follow `left`. INTERSECT binds tighter than UNION and EXCEPT.
     fn set_operations(&mut self, left: NodeId, above: u8) -> Parsed {
         let mut left = left;
         while let Some((operator, power)) = set_operator(self.cursor.word())

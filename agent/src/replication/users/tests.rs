@@ -401,7 +401,7 @@ async fn an_account_that_cannot_be_changed_does_not_block_changes_to_others() {
     let users = wanted(&[("first", rights), ("second", rights)]);
     let mut known = Prints::new();
     settle_all(&tablet, &users[..1], &mut known).await;
-    // The agent cannot revoke a right that it lacks.
+    // Give the account the FILE privilege, which the agent lacks and therefore cannot revoke.
     admin
         .carry_out(&[
             "SET GLOBAL super_read_only = OFF",

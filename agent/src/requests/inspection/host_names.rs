@@ -79,7 +79,8 @@ pub(super) fn http_url(config: &Config) -> Option<String> {
             format!("{}:{}", tablet.host, listen.port())
         }
         _ if listen.ip().is_unspecified() => {
-            // Use the host's name unless a coordinator is given by IP address: DNS could exceed the leader's timeout.
+            // Use our IP address if a coordinator is configured by IP, else our host name: a DNS lookup could take too
+            // long.
             let host = own_address(config).map(|it| SocketAddr::new(it, listen.port()).to_string());
             host.or_else(|| {
                 Some(format!(

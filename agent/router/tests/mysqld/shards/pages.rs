@@ -18,7 +18,7 @@ pub async fn have_the_rows_and_counts_of_one_server(bed: &mut Testbed) {
         "SELECT SQL_CALC_FOUND_ROWS id FROM product WHERE amount = 5 ORDER BY id LIMIT 10, 3",
         "SELECT SQL_CALC_FOUND_ROWS amount, COUNT(*) FROM product GROUP BY amount ORDER BY amount LIMIT 2",
     ] {
-        // Warnings differ: the router does not say that FOUND_ROWS() is deprecated.
+        // Warnings are not compared, because the router does not warn that FOUND_ROWS() is deprecated.
         let mut seen = Vec::new();
         for session in [&mut bed.spread, &mut bed.whole] {
             let as_text = (run(session, select).await, run(session, FOUND).await);

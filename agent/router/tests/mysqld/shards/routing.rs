@@ -51,7 +51,8 @@ async fn a_statement_waiting_while_its_shard_moves_runs_on_the_new_replica_set()
     assert_eq!(number(&mut bed.spread, amount).await, 40);
 }
 
-/// After a routing change, one statement reloads the table's columns. Other cached plans stay unless those changed.
+/// After a routing change, one statement is planned again to reload the table's columns. The other cached plans are
+/// kept unless the columns changed.
 pub async fn cached_plans_outlive_a_revision(bed: &mut Testbed) {
     let all = ["name", "amount", "id"].map(|it| format!("SELECT {it} FROM product WHERE id = 1"));
     let plans_for_all = async |bed: &mut Testbed| {

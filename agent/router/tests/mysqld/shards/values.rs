@@ -118,7 +118,7 @@ pub async fn arrive_unchanged(bed: &mut Testbed) {
         // Each server reads its rows, and the router inserts them.
         ("copy", "INSERT INTO copy SELECT * FROM sample".to_owned()),
         ("copy", "DELETE FROM copy".to_owned()),
-        // These rows pass through another server first.
+        // With ORDER BY and LIMIT, the rows are copied to another server before they are inserted.
         (
             "copy",
             format!(
@@ -227,7 +227,7 @@ pub async fn are_refused_by_name_where_they_would_change(bed: &mut Testbed) {
         )
         .await;
         let [mut spread, _] = sessions(bed, setting).await;
-        // The router merges a page sorted by plain columns itself. `id + 0` makes the JSON pass through another server.
+        // Sorting by `id + 0` makes the router copy the JSON to another server. With plain `id` it merges rows itself.
         let query = match column {
             "doc" => "SELECT * FROM sample ORDER BY id + 0 LIMIT 5",
             _ => "SELECT * FROM sample ORDER BY id LIMIT 5",
@@ -311,7 +311,7 @@ pub async fn are_bound_as_at_one_server(bed: &mut Testbed) {
         number(&mut bed.spread, sql).await,
         i64::from(crc32fast::hash(&long))
     );
-    // Each quote takes two bytes in SQL text.
+    // Escaping doubles each quote, so these 40 MB exceed the packet size limit once they are written as SQL.
     let quotes = raw.execute_with_blobs(
         "INSERT INTO sample VALUES (23, ?)",
         &[&vec![b'\''; 40_000_000]],

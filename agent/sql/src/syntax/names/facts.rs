@@ -101,8 +101,8 @@ impl Walker<'_> {
         })
     }
 
-    /// Whether ON filters one side of a join. An outer join keeps its preserved side, unless WHERE drops NULL-filled
-    /// rows.
+    /// Whether rows of one side of a join can be left out if they fail its ON condition. For the preserved side of an
+    /// outer join, that holds only if WHERE drops the rows that the join fills with NULLs.
     fn limits_side(&self, join: &Joined, is_right: bool, block: BlockId) -> bool {
         let supplied = match join.kind {
             JoinKind::Left | JoinKind::NaturalLeft if !is_right => &join.right,

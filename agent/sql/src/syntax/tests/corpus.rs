@@ -83,6 +83,6 @@ pub fn check_damaged_statements(server: &Server) {
     }
     let found = differences(Some(server), &texts.join("\n"));
     println!("{}", found.join("\n"));
-    // The parser is more lenient than MySQL about types and file formats, so some differ. Never raise this limit.
+    // Allow some disagreements: the parser accepts more types and file formats than MySQL. Never raise this limit.
     assert!(found.len() <= 150, "{} differ", found.len());
 }
