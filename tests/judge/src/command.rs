@@ -19,31 +19,33 @@ struct Arguments {
 
 #[derive(Subcommand)]
 enum Command {
-    /// Statements made from a seed, run on one schema and over shards. Ends with 1 if an answer is wrong or more than a tenth is refused.
+    /// Runs statements generated from a seed on unsharded and on sharded tables, and compares the results. Exits with 1
+    /// if a result is wrong or more than a tenth of the statements are refused.
     Generate {
         #[arg(long, default_value_t = 1)]
         seed: u64,
         #[arg(long, default_value_t = 2000)]
         statements: usize,
-        /// After so many statements come the tables and rows of the next seed.
+        /// The number of statements after which new tables and rows are generated from the next seed.
         #[arg(long, default_value_t = 500)]
         block: usize,
-        /// In how many shards the rows lie; several are tried in turn.
+        /// The number of shards. Several numbers are used in turn.
         #[arg(long, value_delimiter = ',', default_value = "2,4,16")]
         shards: Vec<usize>,
-        /// On how many replica sets the shards are said to lie.
+        /// The number of simulated replica sets that the shards are spread over. Several numbers are used in turn.
         #[arg(long, value_delimiter = ',', default_value = "1,2")]
         sets: Vec<usize>,
-        /// Ends after so long, with what it has compared by then.
+        /// Stops after this many seconds, and reports the results so far.
         #[arg(long, default_value_t = 3600)]
         seconds: u64,
-        /// Asks the router at VT_JUDGE_ROUTER (mysql://USER:PASSWORD@HOST:PORT). It needs the keyspaces `judge`, with the vschema that
-        /// `judge vschema` prints, and `office`, unsharded. Tables in both are dropped and made anew.
+        /// Tests the router at VT_JUDGE_ROUTER (mysql://USER:PASSWORD@HOST:PORT). It needs the keyspaces `judge`, with
+        /// the vschema that `judge vschema` prints, and `office`, unsharded. Tables in both are dropped and recreated.
         #[arg(long)]
         router: bool,
     },
-    /// Generated DDL, vschema changes, triggers, views and writes of two sessions, through the router at VT_JUDGE_ROUTER
-    /// (mysql://USER:PASSWORD@HOST:PORT). It needs a sharded keyspace `changing`, whose tables are dropped. Ends with 1 if an answer is wrong.
+    /// Runs generated DDL, vschema changes, triggers, views and writes of two sessions through the router at
+    /// VT_JUDGE_ROUTER (mysql://USER:PASSWORD@HOST:PORT). It needs a sharded keyspace `changing`, whose tables are
+    /// dropped. Exits with 1 if a result is wrong.
     Schema {
         #[arg(long, default_value_t = 1)]
         seed: u64,
@@ -52,20 +54,21 @@ enum Command {
     },
     /// Prints the vschema of the generated tables.
     Vschema,
-    /// Statements that Vitess is tested with: whose plan is the same, whose answer is right all the same, and which are refused.
+    /// Runs Vitess' planner test cases, and counts those that get the same plan, those that get another plan with a
+    /// correct result, and those that are refused.
     Cases {
-        /// With `plans`, `vschemas` and `schemas`.
+        /// The folder of test cases, which contains `plans`, `vschemas` and `schemas`.
         folder: PathBuf,
-        /// Shows those of one column of the table: refused, wrong ..
+        /// Lists the cases with this verdict (a column of the summary table), such as `refused` or `wrong`.
         #[arg(long)]
         list: Vec<String>,
-        /// On how many replica sets the shards are said to lie.
+        /// The number of simulated replica sets that the shards are spread over.
         #[arg(long, default_value_t = 2)]
         sets: usize,
     },
 }
 
-/// Does what the arguments say. Ends with 1 if an answer is wrong.
+/// Runs the command that the arguments select. Exits with 1 if a statement's result is wrong.
 #[tokio::main(flavor = "current_thread")]
 pub async fn run() -> ExitCode {
     // However the command ends, the server is stopped and its folder is deleted.
@@ -83,7 +86,7 @@ pub async fn run() -> ExitCode {
     }
 }
 
-/// Waits for a signal that means to stop.
+/// Waits for SIGTERM or SIGINT, and then returns an error.
 async fn ended() -> Result<bool> {
     let mut terminate = signal(SignalKind::terminate())?;
     let mut interrupt = signal(SignalKind::interrupt())?;
@@ -94,7 +97,7 @@ async fn ended() -> Result<bool> {
     bail!("ended by a signal")
 }
 
-/// Whether every answer is right.
+/// Runs a subcommand, and returns whether its comparisons passed.
 async fn judge(command: Command) -> Result<bool> {
     let is_right = match command {
         Command::Generate {

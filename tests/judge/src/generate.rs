@@ -22,7 +22,7 @@ use dice::Dice;
 use expression::Writer;
 pub use tables::vschema;
 
-/// The statements between two many-row transactions. It is odd, so that these meet every number of replica sets.
+/// A many-row transaction runs once per this many statements. Odd, so that it runs with each replica set count.
 const STATEMENTS_PER_TRANSACTION: usize = 199;
 
 pub struct Wish {

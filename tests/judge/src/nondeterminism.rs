@@ -119,7 +119,7 @@ impl ReorderedTables {
         expected: &StatementResult,
         found: &StatementResult,
     ) -> Result<Judgement> {
-        // If a statement has several errors, the server reports whichever it finds first.
+        // Two different errors prove nothing: of a statement's several errors, a server reports the first it finds.
         if expected.code().is_some() && found.code().is_some() {
             return Ok(Judgement::Open(
                 "a query fails with another error".to_owned(),
@@ -192,7 +192,7 @@ impl ReorderedTables {
         self.conn.query_drop("USE derived").await?;
         let other = run(&mut self.conn, text.as_bytes()).await?;
         self.conn.query_drop("USE reordered").await?;
-        // A condition that is pushed into the parts of a UNION compares by each part's collation, not by the UNION's.
+        // Disable pushdown: a condition pushed into a UNION's parts compares by each part's collation, not the UNION's.
         self.set("SET optimizer_switch = 'derived_condition_pushdown=off'")
             .await?;
         let unindexed = run(&mut self.conn, &without_index_lookups(text.as_bytes())).await?;
@@ -317,7 +317,7 @@ pub fn is_sorted_alike(
         return Some(true);
     }
     let places = sorted_places(sql, expected)?;
-    // Strings that are equal under their collation may come in any order.
+    // Normalize strings before comparing, because those that are equal under their collation may come in any order.
     Some(expected.folded().has_same(&found.folded(), &places))
 }
 

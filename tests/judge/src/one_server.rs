@@ -20,7 +20,7 @@ use crate::world::World;
 
 /// The first value of every sequence. Sequences restart for each statement.
 pub const FIRST_NUMBER: u64 = 1000;
-/// Limits on lists of keys, used in turn, so that small test tables reach the code for large tables and exceed limits.
+/// Planner limits on key lists, used in turn, so that small tables also test large-table plans and exceeded limits.
 const KEY_LIMITS: [KeyLimits; 5] = [
     limits(1_000, true),
     limits(6, true),

@@ -1,5 +1,5 @@
-//! Ports for servers that a test starts. A port that was only seen to be free can go to another test, or to an outgoing
-//! connection, before the server listens on it. These stay reserved until the test's process ends.
+//! Reserves ports for the servers that a test starts, until the test's process ends. A port that was only seen to be
+//! free could go to another test, or to an outgoing connection, before the server listens on it.
 
 use std::{
     fs::{self, File},

@@ -323,7 +323,7 @@ impl<'a> RunningScenario<'a> {
         let Some(workload) = self.sharded.take() else {
             return Ok(());
         };
-        // The check waits for the replicas to catch up.
+        // Slow the other writers down, because the check below waits for the replicas to catch up.
         self.writers.slow_down();
         let verdict = workload.judge(self.stage.bed, untouched).await?;
         println!(

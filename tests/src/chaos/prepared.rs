@@ -14,8 +14,8 @@ const COMMIT_LIMIT: Duration = Duration::from_secs(20);
 const ER_XAER_NOTA: u16 = 1397;
 pub const TAIL_ROW: &str = "tail-cut-xa-prepare";
 
-/// Rolls back the XA transaction of [`TAIL_ROW`], as its transaction manager would. With overlapping faults its primary
-/// may survive, and then the transaction correctly outlives its client and keeps its table locked.
+/// Rolls back the XA transaction of the scenario [`TAIL_ROW`], as a transaction manager would. With overlapping faults
+/// the primary may survive, and the prepared transaction then outlives its client and keeps its table locked.
 pub async fn end_tail(primary: &Login) -> anyhow::Result<()> {
     let mut session = primary.connect(None).await?;
     match timeout(COMMIT_LIMIT, session.query_drop("XA ROLLBACK 'tail'")).await? {
@@ -85,11 +85,11 @@ impl Prepared {
         };
         if !is_promised {
             let mut session = primary.connect(None).await?;
-            // The rollback fails if the commit took effect without being acknowledged.
+            // Ignore errors: the rollback fails if the commit took effect without being acknowledged.
             drop(session.query_drop(format!("XA ROLLBACK 'row{id}'")).await);
             return Ok(Vec::new());
         }
-        // A replica that was stopped may have the commit in its relay log only.
+        // Wait for the replicas first: one that was stopped may have the commit only in its relay log.
         data::wait_until_equal(tablets, KEYSPACE).await?;
         let mut wrong = Vec::new();
         for (alias, login) in tablets {

@@ -1,4 +1,4 @@
-//! Read-only clients. Every row that they read from an open primary must still exist at the end.
+//! Read-only clients. Every row that they read from a writable primary must still exist at the end.
 
 use std::{
     collections::BTreeSet,

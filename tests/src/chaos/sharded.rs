@@ -83,7 +83,7 @@ impl Workload {
                 ));
             }
         }
-        // The scenario's own bounds already limit the epochs of the first set.
+        // Check only the second replica set for a failover; the scenario's own epoch limits cover the first.
         if untouched == Some(Set::Second) && bed.show(Set::Second).await?.epoch != self.before.epoch
         {
             wrong.push("the untouched second set has a new epoch".to_owned());

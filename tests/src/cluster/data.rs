@@ -71,7 +71,7 @@ async fn connect(login: &Login, database: Option<&str>) -> anyhow::Result<Conn> 
     Ok(conn.context("wait for a connection")??)
 }
 
-/// Waits until all tablets have equal data, then checks that each has every acknowledged write and exactly one is open.
+/// Waits until all tablets have equal data. Each must have every acknowledged write, and exactly one be writable.
 pub async fn check(cluster: &LocalCluster, keyspace: &str, ledger: &Ledger) -> anyhow::Result<()> {
     ensure!(
         !ledger.acknowledged.is_empty(),

@@ -35,7 +35,7 @@ use crate::testbed::{disk::Disk, shell::run_with};
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// The timeout of `local up`, which initializes three data directories and waits for a healthy replica set.
 const UP_TIMEOUT: Duration = Duration::from_secs(240);
-/// The servers are not in UTC, and have daylight saving time. As a POSIX rule it needs no time zone files.
+/// The servers' time zone: not UTC, and with daylight saving time. As a POSIX rule it needs no time zone files.
 const TIME_ZONE: &str = "CET-1CEST,M3.5.0,M10.5.0/3";
 /// Lines of each log that a failed test shows.
 const LOG_LINES: usize = 25;

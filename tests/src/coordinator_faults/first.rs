@@ -41,7 +41,7 @@ async fn make_keyspace(agent: &Register, operator: &Register, member: usize) -> 
         ..Default::default()
     };
     let mut uplink = AgentUplinkClient::new(agent.channel(member));
-    // The stream stays open until there is an answer.
+    // Append a stream that never ends, so that the request stays open until the coordinator answers.
     let reports = once(message).chain(pending());
     let mut answers = uplink.attach(reports).await?.into_inner();
     if answers.message().await?.is_none() {

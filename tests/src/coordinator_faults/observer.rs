@@ -15,7 +15,7 @@ use super::{diary::Diary, register::Register};
 
 /// The interval at which each member is polled.
 const INTERVAL: Duration = Duration::from_millis(100);
-/// A member that does not answer is dead, paused or cut off.
+/// The timeout of a poll. A member that does not answer within it is dead, paused or cut off.
 const ANSWER_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// The most recently observed leader and term.

@@ -49,7 +49,7 @@ pub async fn rage(
         ))
         .await;
         if Instant::now() >= moves_at {
-            // The switchover is refused if the candidate is not ready yet.
+            // A refused switchover is only counted, not a failure: the candidate may not be ready yet.
             let words = ["replica-set", "switchover", REPLICA_SET];
             log.count(match cluster.vtctl(&words).await {
                 Ok(_) => "switchover",

@@ -155,7 +155,7 @@ async fn the_cluster_is_restored_after_all_hosts_are_wiped() -> anyhow::Result<(
         let store = back_up(cluster).await?;
         more_writes(&writing).await?;
         let ledger = writing.finish().await;
-        // A restore's dry run waits until the archive has all transactions.
+        // Run a restore as a dry run, only because that waits until the binlog archive has all transactions.
         ask(
             cluster,
             "restore keyspace commerce --as none --dry-run",
@@ -165,7 +165,7 @@ async fn the_cluster_is_restored_after_all_hosts_are_wiped() -> anyhow::Result<(
         let before = cluster.overview().await?;
         cluster.vtctl(&["local", "down"]).await?;
         fs::remove_dir_all(cluster.dir().join("data"))?;
-        // New hosts have new internal passwords.
+        // Change the internal MySQL passwords, as they would differ on the new hosts of a rebuilt cluster.
         let credentials = ["admin", "replication", "app"]
             .map(|name| format!("[{name}]\npassword = \"new-{name}\"\n"));
         fs::write(
@@ -199,7 +199,7 @@ async fn a_restore_stops_exactly_at_a_gtid_after_the_store_has_hung() -> anyhow:
         let writing = writers(cluster).await?;
         back_up(cluster).await?;
         writing.slow_down();
-        // Opening a FIFO that has no writer blocks, as on a dead NFS mount.
+        // Simulate a dead NFS mount: replace the store's marker file by a FIFO without a writer, so opening it blocks.
         let [marker, aside] = ["store/store.json", "store.json"].map(|it| cluster.dir().join(it));
         fs::rename(&marker, &aside)?;
         nix::unistd::mkfifo(&marker, nix::sys::stat::Mode::S_IRWXU)?;

@@ -50,7 +50,7 @@ async fn spoil_disks(cluster: &mut LocalCluster) -> anyhow::Result<()> {
     finish(cluster, writers).await
 }
 
-/// Both ackers are needed: with only one, no replica would be left to acknowledge a new primary's writes.
+/// Whether the cluster is healthy with both semi-sync replicas. With one, none could acknowledge after a failover.
 fn has_all_ackers(overview: &Overview) -> bool {
     let set = overview.replica_set.as_ref();
     overview.is_whole() && set.is_some_and(|set| set.ackers.len() == TABLETS - 1)

@@ -76,7 +76,7 @@ pub async fn kill_host(cluster: &LocalCluster) -> anyhow::Result<()> {
     let before = cluster.overview().await?;
     let (alias, epoch) = primary(&before);
     let host = before.agent(&alias);
-    // Use only the other routers, as clients of the router that dies with its host would have to.
+    // Write only through the other hosts' routers, because the primary's router dies with its host.
     let mut routers = cluster.routers().await?;
     routers.retain(|router| !host.serves.ends_with(&format!(":{}", router.port)));
     let writers = writers_on(&routers).await?;

@@ -29,7 +29,7 @@ async fn dumps_are_imported_completely_despite_interruptions_and_the_console_wor
         interrupted(cluster)
             .await
             .context("an interrupted import")?;
-        // The cluster now has shards and a failover for the console to show.
+        // Test the web console here, because this cluster now has shards and a failover for it to show.
         super::on_call::sees_and_acts(cluster).await
     })
     .await
@@ -176,7 +176,7 @@ async fn sharded(cluster: &LocalCluster) -> anyhow::Result<()> {
     empty_tables(cluster).await
 }
 
-/// Even an empty table needs a vschema entry, and its sequence needs a starting value.
+/// Checks that importing even an empty table requires a vschema entry, and sets its sequence's starting value.
 async fn empty_tables(cluster: &LocalCluster) -> anyhow::Result<()> {
     let file = cluster.dir().join("empty.sql").display().to_string();
     fs::write(

@@ -1,5 +1,5 @@
-//! An acker is down for a long time, with or without its host. It is removed from the ackers, so that a later failure
-//! of the primary can still fail over, and it rejoins when it returns.
+//! An acker (a semi-sync replica) is down for a long time, with or without its host. It is removed from the ackers, so
+//! that a later failure of the primary can still fail over, and it rejoins when it returns.
 
 use std::{fs, time::Instant};
 
@@ -29,7 +29,7 @@ async fn lose_an_acker(cluster: &LocalCluster) -> anyhow::Result<()> {
     let before = cluster.overview().await?;
     let (first, epoch) = primary(&before);
     let lost = ackers(&before).into_iter().next().context("an acker")?;
-    // Without its data dictionary, mysqld exits at every start, and its agent reports that.
+    // Move the data dictionary away, so that mysqld exits at every start and its agent reports that.
     let process = before.agent(&lost);
     let data_dir = cluster.dir().join("data").join(&lost);
     let (dictionary, aside) = (
@@ -85,7 +85,7 @@ async fn lose_a_host(cluster: &LocalCluster, is_alive: bool) -> anyhow::Result<(
     let (first, epoch) = primary(&before);
     let lost = ackers(&before).into_iter().next().context("an acker")?;
     let host = before.agent(&lost).clone();
-    // Use only the other routers, as clients of the router that is lost with its host would have to.
+    // Write only through the other hosts' routers, because this replica's router is lost with its host.
     let mut routers = cluster.routers().await?;
     routers.retain(|router| !host.serves.ends_with(&format!(":{}", router.port)));
     let writers = writers_on(&routers).await?;

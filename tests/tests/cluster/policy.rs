@@ -40,7 +40,7 @@ pub async fn change_the_policy(cluster: &LocalCluster) -> anyhow::Result<()> {
     kill_now(before.agent(&first).mysqld_pid)?;
     let after = failed_over(cluster, epoch).await?;
     ensure!(primary(&after).0 != first, "{after:#?}");
-    // The former primary is needed for the second acknowledgement, and comes back by itself.
+    // Writes resume only once the former primary has restarted by itself, as they need its second acknowledgement.
     more_writes(&writers).await?;
     ensure!(acks(cluster).await? == 2);
 

@@ -61,7 +61,8 @@ pub async fn generated_changes(cluster: &LocalCluster) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Checks that invalid tables of earlier releases are reported. DDL sent to one shard bypasses validation to make them.
+/// Checks that invalid tables, which earlier releases allowed, are reported. The test creates them by sending DDL to a
+/// single shard, which bypasses validation.
 async fn old_tables_are_findings(cluster: &LocalCluster, router: &Login) -> anyhow::Result<()> {
     let mut session = router.connect(Some(OLD)).await?;
     session

@@ -368,7 +368,7 @@ async fn purge(cluster: &LocalCluster) -> anyhow::Result<()> {
     let overview = cluster.heal().await?;
     let mut admin = Conn::new(cluster.admin(&primary(&overview).0, KEYSPACE)?).await?;
     admin.query_drop("FLUSH LOCAL BINARY LOGS").await?;
-    // A restore's dry run waits until the archive has all transactions.
+    // Run a restore as a dry run, only because that waits until the binlog archive has all transactions.
     ask(
         cluster,
         "restore keyspace commerce --as none --dry-run",

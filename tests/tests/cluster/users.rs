@@ -211,7 +211,7 @@ async fn who_is_there(cluster: &LocalCluster, file: &str) -> anyhow::Result<()> 
     let routers = cluster.routers().await?;
     let mut open = connect(routers.last().context("a router")?).await?;
     open.query_drop("BEGIN").await?;
-    // The session list is updated only after the client has its response.
+    // Retry, because the session list is updated only after the client has its response.
     let first = eventually_ok("the session is listed", async || {
         let first = sessions().await?.into_iter().next();
         let first = first.context("nobody is there")?;
@@ -286,7 +286,7 @@ async fn from_another_router(cluster: &LocalCluster, sessions: &mut [Conn]) -> a
 
     first.query_drop(format!("KILL {id}")).await?;
     ensure!(last.query_drop("DO 1").await.is_err());
-    // The router still knows the session until it has closed the client's connection.
+    // Retry, because the router still knows the killed session until it has closed the client's connection.
     eventually_ok("the session is unknown", async || {
         match first.query_drop(format!("KILL {id}")).await {
             Err(error) if code(&error) == Some(NO_SUCH_THREAD) => Ok(()),

@@ -369,7 +369,7 @@ fn manual_pages_referenced_in_the_code_exist() -> anyhow::Result<()> {
             .iter()
             .filter(|it| !is_page(it))
         {
-            // Pictures and other binary files name no page.
+            // Treat binary files, such as pictures, as empty: they contain no links to the manual.
             let text = fs::read_to_string(file).unwrap_or_default();
             for rest in text.split("docs/").skip(1) {
                 let mut words =

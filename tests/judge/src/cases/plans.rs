@@ -23,7 +23,7 @@ pub fn is_same(
     let variant = operator["Variant"]
         .as_str()
         .or(operator["OperatorType"].as_str())?;
-    // Even if no row can match, we query one shard, to get the columns and the result of COUNT(*).
+    // These plans need at most one shard. Even if no row can match, we query one for the columns and COUNT(*).
     if let "Reference" | "DBA" | "None" | "Lock" | "Next" | "VindexMap" = variant {
         return Some(ours.len() <= 1);
     }

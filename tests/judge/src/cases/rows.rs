@@ -18,7 +18,7 @@ const NUMBERS: [&str; 7] = ["1", "2", "3", "4", "5", "42", "12"];
 const TEXTS: [&str; 7] = ["'1'", "'2'", "'abc'", "'bb'", "'5'", "'foo'", "'aa'"];
 
 pub fn value(text: &str) -> Value<'_> {
-    // This is how Vitess prints a byte such as 0x04.
+    // Vitess prints a single byte such as 0x04 as a `_binary'...'` literal; read that byte as a number.
     if let Some([byte, b'\'']) = text.as_bytes().strip_prefix(b"_binary'") {
         return Value::Signed(i64::from(*byte));
     }

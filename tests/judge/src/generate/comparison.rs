@@ -229,7 +229,7 @@ impl SeedComparison {
             .await
     }
 
-    /// Records a server crash. It counts as a wrong result, unless the original unsharded statement causes one too.
+    /// Records a mysqld crash. It counts as a wrong result, unless the unsharded run of the statement caused it.
     pub fn died(&self, error: &anyhow::Error, report: &mut Report) {
         report.compared += 1;
         if self.is_harmless {

@@ -29,7 +29,7 @@ pub fn bound(table: &Table, rows: &[Vec<Value>], dice: &mut Dice) -> Bound {
     let (name, key) = (table.name, table.columns[0].name);
     let place = dice.below(table.columns.len());
     let (column, kind) = (table.columns[place].name, table.columns[place].kind);
-    // A BIT is compared as a number, but the driver returns it as bytes.
+    // Convert a BIT value to a number: the driver returns it as bytes, but MySQL compares it as a number.
     let searched = match (&one[place], kind) {
         (Value::Bytes(bytes), Kind::Bit) => Value::UInt(bytes.last().copied().unwrap_or(0).into()),
         (value, _) => value.clone(),

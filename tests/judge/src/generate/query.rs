@@ -207,7 +207,7 @@ impl Writer<'_> {
         )
     }
 
-    /// Generates a SELECT that may use the `outer` query's columns. With `classes`, it selects exactly such columns.
+    /// Generates a SELECT that may use the `outer` query's columns. `classes`, if given, fixes its columns' types.
     pub fn select(&mut self, outer: &[Field], depth: usize, classes: Option<&[Class]>) -> Query {
         let (from, mut fields) = self.from(depth);
         let own = fields.clone();

@@ -187,7 +187,7 @@ impl Writer<'_> {
         ];
         for number in 0..self.dice.between(1, 2) {
             let other = self.select(&[], depth, Some(classes));
-            // MySQL 9.7 crashes on some queries that have INTERSECT after another set operator.
+            // Allow INTERSECT only as the first set operator: MySQL 9.7 crashes on some queries that have it later.
             let known = operators.len() - number;
             let operator = self.dice.word(&operators[..known]);
             query.sql = if self.dice.chance(30) {

@@ -31,7 +31,7 @@ impl Column {
     }
 }
 
-/// A generated table's name, vindex and key columns, and how many of the last ones are not in the sharding key.
+/// A table's name, vindex, primary key columns, and how many trailing key columns are not in the sharding key.
 type Form = (
     &'static str,
     &'static str,

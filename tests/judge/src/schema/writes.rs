@@ -61,8 +61,8 @@ impl Run<'_> {
         self.change(WRITER, "INSERT", &sql).await.map(drop)
     }
 
-    /// Inserts a row with a generated id. Ids may have gaps, so the server gets the id that the router chose, and fails
-    /// if it is a duplicate.
+    /// Inserts a row with a generated id. Generated ids may have gaps, so the unsharded server is given the id that the
+    /// router chose. A duplicate id then fails there, and shows as a mismatch.
     async fn insert_without_id(&mut self, table: &str) -> Result<()> {
         let mut row = self.new_row();
         row[0] = "NULL".to_owned();

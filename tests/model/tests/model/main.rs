@@ -130,7 +130,7 @@ fn moves() -> Vec<ScriptStep> {
 /// Tests semi-sync: which replicas acknowledge a write, and which operations wait for that.
 fn acknowledgements() -> Vec<ScriptStep> {
     let mut steps = Vec::new();
-    // With no semi-sync replica, a commit waits unseen, and so does setting read-only. One replica releases both.
+    // With no semi-sync replica, a commit blocks uncommitted, and setting read-only blocks. One replica frees both.
     steps.extend([stop(B), stop(C), ScriptStep::Write(A)]);
     steps.extend([act(A, Action::CloseServer), start(C), start(B)]);
     // A write received before semi-sync is enabled stays unacknowledged until a later write is acknowledged.

@@ -279,7 +279,7 @@ impl Real {
         let clients = clients.first().and_then(|text| text.parse().ok());
         let rows = "SELECT DISTINCT id FROM script.t ORDER BY id";
         let rows: Vec<u64> = match conn.rows(rows).await {
-            // The table does not exist yet.
+            // Treat a SQL error as no rows: it means that the test table does not exist yet.
             Err(error) if error.code().is_some() && !error.ends_connection() => Vec::new(),
             rows => words(rows)?,
         };

@@ -28,7 +28,7 @@ impl AckedWrites {
         self.acknowledged.len()
     }
 
-    /// Checks the values in a primary's tables, when it opens or when the run ends.
+    /// Checks the values in a primary's tables, when it starts to accept writes or when the run ends.
     pub fn held_by(&self, who: &str, values: &BTreeMap<u64, u32>) -> Result<(), Violation> {
         if let Some((value, _)) = values.range(STRANGERS..).next() {
             return Err(format!("{who} has value {value}, which a stranger wrote"));

@@ -1,5 +1,5 @@
-//! Published routing: shards cover the key range exactly once and stay on their replica sets, and a failover changes no
-//! other set's route.
+//! Checks the published routing: shards cover the key range exactly once and stay on their replica sets, and a failover
+//! in one replica set changes no other set's route.
 
 use vt_proto::{
     epoch::Epoch,

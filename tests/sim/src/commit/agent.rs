@@ -59,7 +59,7 @@ impl Agent {
         }
     }
 
-    /// Whether a server's answer can be trusted, which needs its `write` to be acknowledged. `None`: pending.
+    /// Whether to trust a server's answer: only once `write` is acknowledged, proving it is primary. `None`: pending.
     fn believes(write: Pending, shared: &mut Shared) -> Option<bool> {
         let outcome = shared.outcome(write)?;
         Some(outcome || shared.sabotage == Some(Sabotage::BelievesAnyPrimary))

@@ -109,7 +109,7 @@ impl Server {
     }
 }
 
-/// A replica set and an epoch.
+/// Identifies one primary by the index of its replica set and its epoch.
 pub type SetEpoch = (usize, usize);
 /// A write that waits for its acknowledgement.
 pub type Pending = (SetEpoch, usize);

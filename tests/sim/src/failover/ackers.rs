@@ -1,4 +1,4 @@
-//! Which simulated hosts acknowledge the writes of a source.
+//! Determines a source's ackers: the simulated replicas that send it semi-sync acknowledgements.
 
 use vt_proto::report::ThreadState;
 
@@ -7,7 +7,7 @@ use super::{
     world::host_at,
 };
 
-/// The ackers that are currently connected to `source`, as it sees them.
+/// The semi-sync replicas that are currently connected to `source`, as it sees them.
 pub(super) fn ackers_seen(hosts: &[Host], source: usize) -> Ackers {
     let known = hosts[source].mysqld.run.ackers.iter();
     let newest = known

@@ -63,18 +63,18 @@ impl World {
         let node = node(host);
         let uplink = state.agent.as_ref().and_then(|agent| agent.uplink);
         let uplink = uplink.map(|(member, _)| member);
-        // An agent may stay connected to a paused coordinator while another one is the leader.
+        // Require a connection to the current leader: an agent may still be connected to a paused former leader.
         let is_heard = uplink.is_some_and(|member| {
             self.log.leader == Some(member) && self.network.connected(node, member)
         });
-        // The primary's ackers may have lost their connection to it, which justifies a failover.
+        // Commits that wait for semi-sync acks justify a failover: the replicas may have lost their connection.
         let commits_wait = state
             .write_probe(self.now_ms)
             .and_then(|probe| probe.failure)
             .is_some_and(|failure| failure.cause == WriteCause::Acknowledgements);
         let is_slow =
             state.troubles.has_bad_disk() || commits_wait || state.waits_for_acks(self.now_ms);
-        // A new primary that cannot apply the transactions from before its epoch never opens.
+        // An applier error also justifies a failover: a new primary that cannot apply its relay log never takes writes.
         let channel = state.mysqld.replication.as_ref();
         let is_stuck = channel.is_some_and(|channel| channel.sql_error.is_some());
         state.is_working(self.now_ms) && is_heard && !is_slow && !is_stuck

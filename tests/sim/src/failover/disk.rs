@@ -61,7 +61,7 @@ impl Host {
         }
     }
 
-    /// The result of the agent's write probe. `None` unless this is an open primary.
+    /// The result of the agent's write probe. `None` unless this is a primary that accepts writes.
     pub fn write_probe(&self, now_ms: u64) -> Option<WriteProbe> {
         let (run, troubles) = (&self.mysqld.run, &self.troubles);
         if !self.has_process() || run.read_only || run.super_read_only {

@@ -165,11 +165,11 @@ impl Focus {
         let kinds: &[usize] = match self {
             Focus::All => return (0..KINDS).map(|_| *random.pick(&[0, 0, 1, 1, 4])).collect(),
             Focus::HostLoss | Focus::Deletion if random.chance(50) => &[],
-            // Few leader changes: each restarts the timer after which a lost host stops counting as an acker.
+            // Keep leader changes rare: each restarts the timeout that removes a lost host from the semi-sync replicas.
             Focus::HostLoss | Focus::Deletion => &[3, 5, 6, 9, 14, 16],
             Focus::Disconnection => &[1, 4, 7, 8, 9],
             Focus::Backlog => &[6, 9, 14],
-            // No change of leader or primary: each restarts the timer that removes a lost replica as an acker.
+            // Change neither leader nor primary: that would restart the timeout that removes a lost semi-sync replica.
             Focus::Loss => &[9],
             Focus::Leadership => &[1, 11, 12, 13, 14],
             Focus::Policy => &[0, 1, 4, 7, 8, 13, 14, 16],
@@ -290,7 +290,7 @@ fn sleeps(random: &mut Random, focus: Focus, hosts: usize, members: usize) -> Ve
             return faults;
         }
         let host = |random: &mut Random| members + random.between(0, hosts as u64 - 1) as usize;
-        // The link breaks before the pause, so the first report after it says that an acker has lost its source.
+        // Cut a link before the pause, so that the first report after it shows a semi-sync replica without its source.
         let before_ms = random.between(300, 1_500);
         let cut = Fault {
             at_ms: at_ms - before_ms,
@@ -306,7 +306,7 @@ fn sleeps(random: &mut Random, focus: Focus, hosts: usize, members: usize) -> Ve
     }
 }
 
-/// Corrupts the data of replicas. Skipped with two tablets, where the only acker could not be replaced.
+/// Corrupts the data of replicas. Skipped with two tablets, where the only semi-sync replica cannot be replaced.
 fn breaks(random: &mut Random, focus: Focus, hosts: usize) -> Vec<Fault> {
     let wanted = focus == Focus::Broken || (focus == Focus::All && random.chance(20));
     if !wanted || hosts < 3 {
@@ -323,8 +323,8 @@ fn breaks(random: &mut Random, focus: Focus, hosts: usize) -> Vec<Fault> {
     (0..count).map(one).collect()
 }
 
-/// Direct writes on replicas, each soon followed by the primary's death. Skipped with two tablets, where the only acker
-/// could not be replaced.
+/// Direct writes on replicas, each soon followed by the primary's death. Skipped with two tablets, where the only
+/// semi-sync replica cannot be replaced.
 fn strangers(random: &mut Random, focus: Focus, hosts: usize) -> Vec<Fault> {
     let wanted = focus == Focus::Strangers || (focus == Focus::All && random.chance(20));
     if !wanted || hosts < 3 {

@@ -37,7 +37,7 @@ pub struct Seen {
     pub epochs: u64,
     /// How often the run checked that writes moved to another tablet after a primary's disk failed.
     pub moved: usize,
-    /// How often a replica was removed from the ackers because the primary had locked its account.
+    /// How often a replica was removed from the semi-sync replicas because the primary had locked its account.
     pub locked_out: usize,
     pub deleted: usize,
 }

@@ -112,7 +112,7 @@ impl World {
                 "the record of member {id}, which left, is still there"
             ));
         }
-        // A member that knows only other removed members cannot learn that it was removed.
+        // Exempt a member that knows only other removed members, because none of them can tell it of its removal.
         let knows = |host: &Host| {
             let process = host.process.as_ref();
             let known = process.map(|process| process.member.addresses());

@@ -180,7 +180,7 @@ impl<'a> World<'a> {
         let exposed = if self.coordinator.workflow().phase == Phase::Switching {
             Some(self.random.between(0, 1) as usize)
         } else {
-            // Critical moment: the clones may stop at an unacknowledged transaction, which a failover can lose.
+            // Target the source while clones may stop at its unacknowledged transaction, which a failover can lose.
             let (server, moved) = (
                 &self.primaries[0].server,
                 self.coordinator.workflow().as_move(),
@@ -322,7 +322,7 @@ impl<'a> World<'a> {
         for tablet in self.clones.iter_mut().filter(|_| set == 0) {
             tablet.step(&primary.server, &mut self.random);
         }
-        // A new primary has committed its whole log before it opens.
+        // Commit the waiting transaction when its ack is due, or at once on a new primary, which commits its whole log.
         let is_due = |it: &mut (_, u64)| primary.order.is_none() || it.1 <= self.now_ms;
         if let Some((transaction, _)) = primary.server.waiting.take_if(is_due) {
             primary.server.commit(transaction);

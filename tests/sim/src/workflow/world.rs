@@ -260,7 +260,7 @@ impl<'a> World<'a> {
         if primary.down_until_ms.is_some() {
             return Ok(());
         }
-        // A new primary has committed its whole log before it opens.
+        // Acknowledge the waiting write at random, or at once on a new primary, which first commits its whole log.
         if primary.server.has_unacknowledged && (primary.order.is_none() || self.random.chance(70))
         {
             primary.server.acknowledge(&primary.written);

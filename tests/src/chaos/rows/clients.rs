@@ -161,6 +161,6 @@ pub const ROWS: &[Row] = &[
             Moves,
         ],
     )
-    // Even twice this write outage is well below the time that an applier may wait for a lock outside a failover.
+    // Keep the outage limit low: even doubled, it is well below an applier's lock wait limit outside a failover.
     .moves(1_500),
 ];

@@ -141,7 +141,7 @@ pub const ROWS: &[Row] = &[
         ],
     )
     .swept(STEPS_MS)
-    // If the primary and the candidate die at once, too few tablets answer, and the same primary restarts.
+    // Allow no failover: if primary and candidate die at once, too few tablets answer and the same primary restarts.
     .epochs(0, 3)
     .gap(6_000),
     row(
@@ -173,7 +173,7 @@ pub const ROWS: &[Row] = &[
         ],
     )
     .leader(Second)
-    // The new primary opens once one of the other two tablets is back and acknowledges.
+    // Allow a long gap: the new primary takes writes only once another tablet is back to acknowledge them.
     .moves(5_000),
     row(
         "33",

@@ -111,7 +111,7 @@ pub const ROWS: &[Row] = &[
             Writes,
         ],
     )
-    // The last write may be acknowledged only by the replica that cannot apply it; then only the primary has it.
+    // The primary may stay: if only the broken replica acknowledged the last write, no other tablet can apply it.
     .epochs(0, 1)
     .gap(3_000)
     // Run alone: the replica notices its missing row only when a write touches it, and another fault could hide that

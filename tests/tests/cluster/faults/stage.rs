@@ -93,7 +93,7 @@ impl Stage {
                 println!("     {id}: {}. {}.", it.sentence, it.next_step);
             }
         }
-        // Require two passes in a row: each check extends the last scrape in time, even if its state is transient.
+        // Require two passes in a row: a check repeats the last scrape, so a transient state could pass once.
         let (began, mut right) = (Instant::now(), 0);
         while right < 2 {
             match prometheus.fires(fault.alerts).await {

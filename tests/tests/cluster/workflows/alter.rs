@@ -151,7 +151,8 @@ pub async fn dates_are_checked_as_by_alter_table(shop: &Shop<'_>) -> anyhow::Res
 }
 
 pub async fn no_snapshot_sees_half_a_copy(shop: &Shop<'_>) -> anyhow::Result<()> {
-    // After XA COMMIT, MySQL still lists the idle session's transaction as active. GET_LOCK pins its connection.
+    // This idle session must not block the cut-over, although MySQL still lists its transaction as active after XA
+    // COMMIT. GET_LOCK pins its connection.
     let mut idle = shop.session().await?;
     let xa = "DO GET_LOCK('idle', 0); XA START 'i'; DELETE FROM day WHERE id = 2; XA END 'i'; XA PREPARE 'i'; XA COMMIT 'i'";
     idle.query_drop(xa).await?;
@@ -239,7 +240,8 @@ pub async fn sql_starts_workflows(shop: &Shop<'_>) -> anyhow::Result<()> {
     shop.has_schemas(1).await
 }
 
-/// Tests that an online ALTER applies changes of all key and value types and XA, and that a diff finds unlogged ones.
+/// Tests that an online ALTER replays changes of all key and value types, including XA transactions, and that a diff
+/// finds changes that bypassed the binary log.
 pub async fn what_the_log_shows_is_followed(shop: &Shop<'_>) -> anyhow::Result<()> {
     let login = &shop.routers[0];
     apply(shop, "--postpone", "ALTER TABLE keyed MODIFY n BIGINT").await?;
