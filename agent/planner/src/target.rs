@@ -55,7 +55,7 @@ pub fn in_shard(sql: &[u8], statement: &Statement, keyspace: &str, schema: &str)
 }
 
 impl Target {
-    /// Reads the qualifier of a table, if it names shards.
+    /// Parses the database part of a table name. `None` unless it selects shards, as `shop:-80` does, without a role.
     pub fn of_shards(name: &[u8]) -> Option<Self> {
         if !name.iter().any(|it| matches!(it, b':' | b'/' | b'[')) {
             return None;

@@ -35,7 +35,7 @@ impl<'a> Admission<'a> {
             self.check_workflows(&analysis.schemas, sql)?;
         }
         if matches!(analysis.first.kind, Kind::Show(_) | Kind::LockTables) {
-            // Dump tools send SHOW and LOCK TABLES, perhaps to a router that does not know yet that a table has moved.
+            // Keep dump tools from a moved table's stale copy, even if this router has not heard of the move yet.
             check_unparked(sql, &self.state.common.lex)?;
         }
         self.check_shard(&analysis.first.kind)?;
@@ -51,7 +51,8 @@ impl<'a> Admission<'a> {
         if has_reserved_format(sql, lex) {
             return Err(CommitError::ReservedFormat.into());
         }
-        // A query with LOAD DATA LOCAL is sent as a whole, so the XA transaction's owner could not be checked.
+        // Refuse to end an XA transaction in a query with LOAD DATA LOCAL: such a query is forwarded whole, so the
+        // router could not check who owns the transaction.
         let ends = |it: Statement| it.kind == Kind::Xa && it.traits.contains(Traits::XA_OVER);
         if analysis.uploads && !self.state.is_administrator() && statements(sql, lex).any(ends) {
             return Err(CommitError::XaBesideUpload.into());
@@ -87,7 +88,8 @@ impl<'a> Admission<'a> {
         let checked = checked.or_else(|error| self.check_tables(user, needs, (named, text), error));
         checked.map_err(|error| {
             match error {
-                // MySQL refuses a query with a table error (1142), even without any rights in the database.
+                // For a query, report a table error (1142) as MySQL does, even if the user has no rights in the
+                // database.
                 RouterError::DatabaseDenied { user, database }
                     if is_query(&classify(text, &self.state.common.lex).kind) =>
                 {

@@ -519,8 +519,8 @@ pub struct StatementCatalog {
 }
 
 impl CachedKeyspace {
-    /// The metadata that does not expire: that an unlisted table has rows only in the first shard. Only a new vschema
-    /// could change that, and checking again would query all replica sets.
+    /// The cache entries that never expire: those saying that a table outside the vschema has rows only in the first
+    /// shard. Only a new vschema could change that, and checking again would query all replica sets.
     fn lasting_tables(&self) -> BTreeMap<Vec<u8>, Table> {
         let is_unlisted = |name: &[u8]| {
             self.vschema

@@ -287,7 +287,7 @@ pub async fn serve(worker: Rc<Worker>, shared: Arc<Shared>, mut checks: Checks) 
                     }),
                     ..Verdict::default()
                 });
-            // The coordinator may have given up.
+            // Ignore a failed send: the coordinator may have stopped waiting for the result.
             let _ = answer.send(verdict);
         });
     }
@@ -303,9 +303,9 @@ async fn verdict(
     let Some(vschema) = compile(&check.vschema).filter(|_| !check.keyspace.is_empty()) else {
         return Ok(verdict);
     };
-    // The keyspace may have been created a moment ago.
+    // Wait until this router knows the keyspace, which may have been created a moment ago.
     await_routing(worker, |it| it.keyspace(&check.keyspace).is_some()).await;
-    // An operator sees the check in the process list, and can end it.
+    // Add the check to the process list, so that an operator can see it and KILL it.
     let id = shared.next_session.fetch_add(1, Ordering::Relaxed) as u32 & (u32::MAX >> 1);
     let listed = shared.processlist.enter(id, ([127, 0, 0, 1], 0).into());
     listed.process().begin(

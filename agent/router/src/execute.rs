@@ -202,7 +202,7 @@ impl Executor<'_> {
             let reply = self
                 .plan_and_run(&mut catalog, (sql, analysis), is_binary, sequence)
                 .await;
-            // A write has already ended its transaction, and a query's transaction has nothing to commit.
+            // End any transaction that the router began for a query; it has nothing to commit. A write ends its own.
             let was_implicit = self.close_snapshot().await;
             self.context.new_ids = None;
             if std::mem::take(&mut self.context.may_be_overtaken)
@@ -237,7 +237,7 @@ impl Executor<'_> {
     ) -> Result<Reply, Failure> {
         let mut changes = self.run_write(plan).await?;
         if analysis.first.kind == Kind::Update {
-            // A row that moves to another shard is deleted and inserted, so no server has counted it as matched.
+            // Add the rows that moved to another shard: they were deleted and inserted, so no server counted them.
             let (matched, changed) = changes.updated.unwrap_or_default();
             let in_place = if self.state.has_capability(Capabilities::FOUND_ROWS) {
                 matched
@@ -270,7 +270,7 @@ impl Executor<'_> {
         let mut describer = Describer { executor: self };
         let planned = match describer.plan_with_origins(catalog, analysis, sql).await {
             Ok(planned) => planned,
-            // `SELECT next value FROM t` is plain SQL, too, for a table that is no sequence.
+            // The table is not a sequence, so `SELECT next value FROM t` is ordinary SQL: forward it unchanged.
             Err(Failure::Answer(error))
                 if error.code() == UNKNOWN_COLUMN
                     && analysis.traits.contains(Traits::NEXT_VALUES) =>
@@ -310,7 +310,7 @@ impl Executor<'_> {
         if let (Kind::Set(_), [part], None) =
             (&analysis.first.kind, plan.route.parts(), &catalog.chosen)
         {
-            // A SET with a subquery runs as SELECT ... INTO, which reports one affected row.
+            // A SET with a subquery runs as SELECT ... INTO, which reports one affected row; SET must report none.
             let mut changes = Box::pin(self.write(Some(part), part.text.bytes.clone())).await?;
             changes.affected_rows = 0;
             return Ok(Reply::Changed(changes, sequence));

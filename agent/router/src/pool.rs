@@ -294,7 +294,7 @@ impl Pool {
     /// Takes a connection back if it can be used again, else closes it.
     pub fn put_back(&self, bucket: &Rc<Bucket>, mut connection: Connection) {
         let now = Instant::now();
-        // In a transaction the connection may have gained a default schema (cannot be unset), or outdated rights.
+        // Do not reuse a connection that gained a default schema (it cannot be unset) or whose rights are outdated.
         let is_fit = connection.schema.is_some() == bucket.key.has_schema
             && connection.has_rights_of(bucket.key.login.as_ref());
         if !is_fit || !connection.is_at_boundary() || connection.is_old(self.limits.life, now) {

@@ -30,7 +30,7 @@ pub fn needs(statement: &Statement, sql: &[u8]) -> Needs {
     if traits.intersects(Traits::OPEN_VERSION_COMMENT | Traits::UNCLEAR) {
         return Needs::ALL;
     }
-    // MySQL lists the open tables of all schemas to every account, also from within a procedure.
+    // SHOW OPEN TABLES needs global rights, even in a procedure: MySQL shows all schemas' tables to every account.
     if matches!(statement.kind, Kind::Show(_) | Kind::Ddl)
         && !all_open_tables(statement.span.of(sql), &LexOptions::default()).is_empty()
     {
@@ -60,7 +60,7 @@ pub fn needs(statement: &Statement, sql: &[u8]) -> Needs {
                 !matches!(scope, Scope::Global | Scope::Persist | Scope::PersistOnly)
             };
             let all_own = assignments.iter().all(|it| is_own(it.scope));
-            // An assigned value may be a subquery.
+            // A session-level SET may need the read right, because an assigned value may be a subquery.
             if all_own {
                 reads(statement, sql)
             } else {
@@ -68,7 +68,7 @@ pub fn needs(statement: &Statement, sql: &[u8]) -> Needs {
             }
         }
         Kind::Show(show) => {
-            // The WHERE clause of a SHOW may contain a subquery.
+            // Also require the read right if the SHOW may have a subquery in its WHERE clause.
             let text = statement.span.of(sql);
             let asks = has_word(text, b"select") || has_word(text, b"table");
             show_needs(*show).with(if asks { Needs::READ } else { Needs::NONE })
@@ -201,7 +201,7 @@ pub fn check(
     if needs.rights == Rights::NONE && named.is_empty() {
         return Ok(());
     }
-    // In a system schema, unqualified names refer to that schema's tables.
+    // Check the session's database too, even a system schema, because unqualified names refer to its tables.
     let own = database.map(|database| database.name());
     let named = named.iter().map(String::as_str);
     let mut is_known = false;
@@ -224,7 +224,8 @@ pub fn check(
 pub fn check_information(user: &User, text: &[u8]) -> Result<(), RouterError> {
     let is_of_others = |text: &[u8]| OF_OTHERS.iter().any(|it| has(text, it));
     let options = LexOptions::default();
-    // A backslash makes the ends of strings uncertain. Under ANSI_QUOTES, only single quotes start strings.
+    // Ignore matches in single-quoted strings (double quotes may be names under ANSI_QUOTES), unless the text has a
+    // backslash, which makes the ends of strings uncertain.
     let names_one = || {
         let parts = Lexer::new(text, &options).map(|it| it.span.of(text));
         let mut names = parts.filter(|it| !it.starts_with(b"'") && !it.starts_with(b"@"));

@@ -388,7 +388,7 @@ impl State {
             }
             // Keep the transaction marked as lost until a server answers: the client may think a new one has begun.
             Some(TransactionEnd::Rollback | TransactionEnd::RollbackAndChain) => Ok(false),
-            // Nothing of the transaction remains that could be committed.
+            // COMMIT fails, as nothing is left to commit, but it ends the "transaction lost" state.
             Some(TransactionEnd::Commit) => {
                 self.broken = None;
                 Err(error)

@@ -74,7 +74,7 @@ impl Topology {
         let current = self.shared.current.load();
         match kinship(&snapshot.cluster_id, &current.cluster_id) {
             Kinship::Older => return false,
-            // A coordinator group restored from a backup continues above all version numbers of the old group.
+            // Versions also compare across a restore: restored coordinators continue above all the old version numbers.
             Kinship::Same | Kinship::Newer if snapshot.version < current.version => return false,
             Kinship::Same | Kinship::Newer => {}
             Kinship::Foreign => highest.clear(),

@@ -252,7 +252,7 @@ impl Template {
     }
 }
 
-/// The only value that the statement has for the column.
+/// The syntax node of the value that the statement gives `column`, if there is exactly one such value.
 fn deciding(statement: &Statement<'_>, table: &RoutedTable<'_>, column: &str) -> Option<NodeId> {
     if let NodeKind::Insert { .. } = statement.kind() {
         let given = InsertRows::of(statement, table).ok()??;

@@ -102,7 +102,7 @@ async fn find(
                 biased;
                 lent = lent => lent?,
                 () = state.process.interrupted() => return Err(RouterError::Interrupted),
-                // The server was replaced. Its host may be down, where one connection after another would hang.
+                // The server was replaced, so choose again: if its host is down, every connection attempt would hang.
                 () = given_up => continue,
             }
         };

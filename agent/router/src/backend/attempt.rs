@@ -389,7 +389,7 @@ mod tests {
         insert_types(&mut wire, &statement, Capabilities::NONE).unwrap();
         assert_eq!(wire, with_types);
 
-        // The command declares two values, but only one type is known.
+        // An EXECUTE that declares two values must be refused, because only one parameter type is known.
         let more = [&b"\x17\x01\0\0\0\x08\x01\0\0\0"[..], &[2, 0, 0], b"values"].concat();
         let mut wire = Vec::new();
         put_packet(&mut wire, 0, &more);

@@ -47,7 +47,7 @@ pub fn replan_for(
     Some(RouterError::RoutingChanged(keyspace.name.to_string()))
 }
 
-/// Refuses a request that bypassed the planner if its keyspace has since changed shards: only the first would run it.
+/// Refuses an unplanned request if its keyspace has since been resharded: it would run only in the first shard.
 pub fn check_request(
     state: &State,
     request: &Request,

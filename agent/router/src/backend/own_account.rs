@@ -75,7 +75,7 @@ impl<'a> OwnAccount<'a> {
             replica_set: replica_set.ok_or(RouterError::NoKeyspace)?,
             schema: part.schema.as_str().into(),
         };
-        // By default, a server shows AUTO_INCREMENT counters that are up to a day old.
+        // Turn off MySQL's statistics cache, which by default shows AUTO_INCREMENT counters up to a day old.
         state.common.settings =
             Rc::new([(b"information_schema_stats_expiry".to_vec(), b"0".to_vec())].into());
         let mut request = request(&part.text.bytes, &state)?;

@@ -25,7 +25,7 @@ use crate::state::{Lease, Role, State, Visibility, Written};
 pub const READ_WAIT_DEFAULT: Duration = Duration::from_millis(200);
 /// Allowance for the network round trip, on top of the server's wait.
 const ANSWER_TIME: Duration = Duration::from_millis(500);
-/// How long a replica's applied position is cached. Only replacing its data could undo it, which takes longer.
+/// How long a replica's applied GTID is cached. Only replacing the replica's data, which takes longer, can undo it.
 const APPLIED_TIME: Duration = Duration::from_secs(1);
 
 /// The tablet role that should run this statement, if the session's database name specifies `declared`.
@@ -122,7 +122,7 @@ pub async fn has_own_writes(
     };
     let endpoint = lease.place.endpoint();
     let wait = state.common.variables.read_wait(&worker.reads);
-    // Checking the replica would clear the warnings that this statement reads. The previous one has already waited.
+    // Skip the check for SHOW WARNINGS and the like: it would clear the warnings, and the last statement has waited.
     let goes_on = meant(state, request).1.intersects(Traits::ASKS_BACK)
         && state.is_counted_by(&lease.connection);
     if wait.is_zero() || goes_on || worker.applied.has(endpoint, written) {

@@ -33,7 +33,7 @@ use crate::state::{Role, State};
 const REPLACED_GRACE: Duration = Duration::from_secs(2);
 /// How long a replaced server may take to begin a response. That only covers a response already in transit.
 const REPLACED_BEGIN_GRACE: Duration = Duration::from_millis(200);
-/// How long a replica that is not replicating is still used. All stop briefly for a new primary, but serve reads.
+/// How long a replica is still read after its replication stops. Every replica stops briefly when the primary changes.
 const REPLICA_GRACE: Duration = Duration::from_secs(1);
 
 /// How long to wait for an interrupted statement to end when its session is being killed.

@@ -89,7 +89,7 @@ fn definition(payload: &[u8], renames: &Renames) -> Result<Vec<u8>, Malformed> {
 
 /// The fixed size of a column's values in a binary row. `None` if the values are length-prefixed.
 pub fn width(definition: &[u8]) -> Option<usize> {
-    // Flags, decimals and a filler follow the type.
+    // The column type is the sixth byte from the end: flags, decimals and a filler follow it.
     match definition.iter().rev().nth(5)? {
         1 => Some(1),
         2 | 13 => Some(2),

@@ -159,7 +159,7 @@ fn check_routing(worker: &Worker, state: &State, request: &Request) -> Result<()
         return Ok(());
     };
     let (before, now) = (&account.snapshot, worker.topology.load());
-    // The schema of a shard is `KEYSPACE$FROM_TO`.
+    // Reduce each shard's schema name, `KEYSPACE$FROM_TO`, to its keyspace name.
     let named = request.schemas.iter().filter_map(|it| it.split('$').next());
     let mut keyspaces = named.chain([state.database_name()]);
     match keyspaces.find(|it| before.keyspace(it) != now.keyspace(it)) {

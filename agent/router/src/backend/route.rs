@@ -149,7 +149,7 @@ fn keyspace_of<'a>(
     schema: Option<&'a str>,
 ) -> Option<&'a str> {
     let named = request.schemas.iter().filter(|_| request.target.is_none());
-    // The schema of a shard is `KEYSPACE$FROM_TO`.
+    // Reduce a shard's schema name, `KEYSPACE$FROM_TO`, to its keyspace name.
     let own = schema.and_then(|it| it.split('$').next());
     let mut all = named.map(String::as_str).chain(own);
     all.find(|it| snapshot.keyspace(it).is_some())

@@ -148,7 +148,7 @@ pub fn settle(
     note_writes(state, request, summary);
     let had_state = state.pins.state;
     pin(state, request, summary);
-    // After UNLOCK TABLES on another replica set, the session must be able to return to its own keyspace.
+    // LOCK TABLES on another replica set does not pin the session: it must return to its keyspace after UNLOCK TABLES.
     if place.schema.is_none()
         && state.common.database.is_some()
         && summary.error.is_none()

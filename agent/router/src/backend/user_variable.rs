@@ -36,7 +36,7 @@ pub async fn read_variable(state: &mut State, name: &[u8]) -> Result<Vec<u8>, Ro
 
 /// Queries the variable's value. Empty for NULL, and after a server error, because PREPARE then fails too.
 async fn ask(connection: &mut Connection, name: &[u8]) -> Option<Vec<u8>> {
-    // The session's `sql_select_limit` may be 0, and its `character_set_results` may be invalid for SQL text.
+    // LIMIT overrides a `sql_select_limit` of 0. CAST bypasses `character_set_results`, which may not suit SQL text.
     let sql = [b"SELECT CAST(", name, b" AS BINARY) LIMIT 1"].concat();
     let payload = encode_query(&sql, connection.capabilities);
     let mut commands = std::mem::take(&mut connection.outstanding);

@@ -22,7 +22,8 @@ impl Exchange<'_, '_> {
             && (self.state.pins.xa == Xa::None || !self.state.is_in_transaction())
     }
 
-    /// Checks that the server is writable. With prepared transactions, it ends all sessions before going read-only.
+    /// Checks that the server is writable. The result stays valid: a server with prepared XA transactions has all its
+    /// sessions ended before it becomes read-only.
     pub(super) async fn check_open(&mut self) -> Result<(), Attempt> {
         let mut commands = std::mem::take(&mut self.connection.outstanding);
         let query = encode_query(IS_CLOSED.as_bytes(), self.connection.capabilities);

@@ -82,8 +82,8 @@ impl Counters {
         Rc::clone(self.all.borrow_mut().entry(sequence.clone()).or_default())
     }
 
-    /// Resets a keyspace's id counters if a workflow has moved their table, which then lacks this thread's reserved
-    /// ids. They are replaced, not cleared, because a response from the old table may still arrive.
+    /// Drops a keyspace's cached id counters if a workflow has moved the counter table, as the new table lacks this
+    /// thread's reservations. They are replaced, not cleared, because a response from the old table may still arrive.
     pub fn follow_home(&self, keyspace: &str, schema: &str) {
         let mut homes = self.homes.borrow_mut();
         let before = homes.insert(keyspace.to_owned(), schema.to_owned());

@@ -35,7 +35,8 @@ impl StatementCatalog {
 }
 
 impl CatalogCache {
-    /// Records whether table names are case-sensitive. Cached definitions and plans stay valid: no key changes meaning.
+    /// Records whether table names are case-sensitive. Cached definitions and plans stay: their cache keys remain
+    /// valid.
     pub fn learn_name_case(&self, catalog: &mut StatementCatalog, keyspace: &str, case: NameCase) {
         let all = catalog
             .own

@@ -35,7 +35,7 @@ impl Inspector<'_> {
             .filter(|it| present.iter().any(|name| vschema.is_same_table(name, it.0)))
         {
             let facts = self.facts(name).await?;
-            // The table may be dropped meanwhile.
+            // A missing table is no error, because it may be dropped during the audit.
             let hidden = if_table_exists(self.hidden_rows(vschema, &facts, entry).await)?.flatten();
             let doubled = if_table_exists(self.doubled_id(&facts, entry).await)?.flatten();
             for (message, has_doubled_ids) in [(hidden, false), (doubled, true)] {

@@ -179,7 +179,7 @@ impl<'a> Inspector<'a> {
             .await?;
         facts.triggers = triggers.into_iter().flatten().flatten().collect();
         for part in Details::filled_shards(self.keyspace().shards, 0, table) {
-            // An interrupted CREATE, DROP or RENAME may have left the table in only some shards.
+            // Treat a missing table as empty: an interrupted CREATE, DROP or RENAME may leave it in only some shards.
             let rows = if_table_exists(self.account.table_rows(self.keyspace().name, &part).await)?
                 .unwrap_or_default();
             facts.filled_shards.extend(
@@ -196,7 +196,7 @@ impl<'a> Inspector<'a> {
         let entry = keyspace.vschema.and_then(|it| it.table(table));
         for (vindex, lookup) in entry.into_iter().flat_map(CompiledTable::owned_lookups) {
             let name = lookup.keyspace().unwrap_or(keyspace.name);
-            // The vschema may name a keyspace that is yet to be created.
+            // Skip a lookup table whose keyspace does not exist yet, which a vschema allows.
             let Ok(home) = Inspector::new(self.account, name) else {
                 continue;
             };

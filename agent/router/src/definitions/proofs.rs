@@ -42,7 +42,7 @@ impl Inspector<'_> {
         is_primary: bool,
         reads_last: bool,
     ) -> Result<bool, Failure> {
-        // An order-preserving vindex may place all of the first rows correctly, but not the last.
+        // Also sample the largest key: an order-preserving vindex may place the first rows correctly, but not the last.
         let first = String::from_utf8_lossy(&quoted(vindex.columns[0].as_bytes())).into_owned();
         let orders = [
             format!("LIMIT {SAMPLE_ROWS}"),

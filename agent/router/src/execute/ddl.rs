@@ -137,7 +137,7 @@ impl DdlPlanner<'_> {
         let home = catalog.home().ok_or_else(several)?;
         let read = Definition::read(sql, &self.state.common.lex, home.keyspace, home.vschema);
         let definition = read.map_err(RouterError::OverShards)?;
-        // Each shard would resolve an unqualified table in its own schema, not in the session's database.
+        // Refuse unqualified tables: each shard would look for them in its own schema, not the session's database.
         if definition.has_unqualified_table && home.keyspace != self.state.database_name() {
             return Err(match self.state.common.database {
                 Some(_) => several(),
@@ -298,7 +298,7 @@ impl DdlRun<'_, '_> {
                     *field = renamed;
                 }
             }
-            // Every shard has all rows of a reference table.
+            // Detect reference tables, whose figures must not be summed: every shard has all their rows.
             let is_copy = |row: &Vec<Option<Vec<u8>>>| {
                 let name = row.first().and_then(|it| it.as_deref()).unwrap_or_default();
                 let table = name.rsplit(|it| *it == b'.').next().unwrap_or_default();

@@ -24,7 +24,7 @@ impl Executor<'_> {
     ) -> Result<(), Failure> {
         let own = self.state.database_name();
         let calls = called_functions(sql, &self.state.common.lex);
-        // A server looks a function up in the schema of its connection, which has to be a shard of the session's keyspace.
+        // Allow calls only within the session's keyspace: MySQL looks a function up in the connection's default schema.
         let is_at_home = catalog.home().is_some_and(|it| it.keyspace == own)
             && analysis.schemas.iter().all(|it| it == own);
         if !is_at_home || calls.iter().any(|it| it.1) {

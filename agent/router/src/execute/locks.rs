@@ -59,7 +59,7 @@ impl ConsistentSnapshot<'_, '_> {
         self.executor.context.has_dump_locks = *kind == Kind::LockTables;
         match kind {
             Kind::Begin(_) => self.begin_everywhere(catalog, sql).await?,
-            // The session may have locked tables of an unsharded keyspace.
+            // Forward UNLOCK TABLES, because the session may have locked tables of an unsharded keyspace.
             Kind::UnlockTables if self.executor.state.pins.state => {
                 drop(self.executor.require(&self.executor.here(sql)).await?)
             }

@@ -151,7 +151,7 @@ impl Merge<'_> {
                 for row in stream.rows.drain(..) {
                     self.put_row(&row);
                 }
-                // Pages without ORDER BY would overlap if the faster server came first.
+                // Read the servers in a fixed order: otherwise LIMIT pages without ORDER BY could overlap.
                 if self.order.is_some() && !stream.is_whole {
                     break;
                 }

@@ -149,7 +149,7 @@ impl Executor<'_> {
         {
             return self.plan_metadata(catalog, statement, named).await;
         }
-        // SET and DO may read tables, too.
+        // Check that the statement reads no tables, as SET and DO can through a subquery.
         let is_plain = match statement.kind {
             Kind::Set(_) => analysis.visibility == Visibility::Nothing,
             Kind::Do => analysis.needs == Needs::NONE,

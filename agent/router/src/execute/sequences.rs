@@ -125,11 +125,12 @@ impl<'e, 'a> Sequences<'e, 'a> {
             return Ok(());
         }
         let sequence = &match self.resolve_sequence(sequence).await {
-            // No router takes ids from a sequence that it cannot find, and rows may be loaded before it exists.
+            // A missing sequence needs no raising: no router takes ids from it, and rows may be loaded before it
+            // exists.
             Err(Failure::Answer(RouterError::OverShards(Refusal::Construct(_)))) => return Ok(()),
             found => found?,
         };
-        // A client that inserts ascending ids one by one would otherwise need a commit for each.
+        // Raise it further than needed, or a client that inserts ascending ids would cause a commit for each id.
         let next = id
             .saturating_add(1)
             .saturating_add(counter.ahead(sequence.kind, 1));
@@ -190,7 +191,7 @@ impl<'e, 'a> Sequences<'e, 'a> {
         if table.delete().await? {
             self.worker.catalog.sequences.of(sequence).forget();
             sleep(lease(sequence.kind)).await;
-            // Meanwhile other routers may have stored ids based on their cached state of the old counter.
+            // Raise the counter above ids that other routers may have stored meanwhile, using the old cached counter.
             table.follow_rows(true).await?;
         }
         Ok(())

@@ -103,7 +103,7 @@ impl Servers for Executor<'_> {
         (keyspace, table): (&str, &[u8]),
         all: Vec<Column>,
     ) {
-        // A user without rights in the keyspace sees no columns.
+        // Do not cache a column list that depends on the session: a user without rights, for one, sees no columns.
         catalog.is_private |= all.is_empty() || hides_columns(self.state);
         self.worker
             .catalog
@@ -380,7 +380,7 @@ impl Executor<'_> {
         };
         let result = self.run(&mut request, kind, Goal::Stream(&mut feed)).await;
         match (result, feed.error.take()) {
-            // The client has received no packets of this response.
+            // No packets of this response went to the client, so the error can be its whole answer.
             (Err(Failure::AnswerAfterPart(error, _)), _) | (Ok(_), Some(error)) => {
                 Err(Failure::Answer(error))
             }

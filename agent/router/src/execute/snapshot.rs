@@ -35,7 +35,7 @@ impl Executor<'_> {
 
     pub(super) async fn open_snapshot(&mut self, first: Option<&Part>) -> Result<(), Failure> {
         let is_open = self.transaction.is_implicit() || self.state.is_in_transaction();
-        // Without autocommit, the first read begins a transaction. BEGIN would end a pinned session's LOCK TABLES.
+        // Send no BEGIN without autocommit (the first read begins a transaction), or if it could end LOCK TABLES.
         if is_open || !self.state.is_autocommit() || self.state.pins.state {
             return Ok(());
         }

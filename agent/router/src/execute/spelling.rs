@@ -16,7 +16,7 @@ use crate::state::State;
 
 /// Refuses non-ASCII names in other character sets than UTF-8: the planner compares bytes with UTF-8 definitions.
 pub fn check_name_charset(state: &State, sql: &[u8]) -> Result<(), Refusal> {
-    // In swe7, some ASCII bytes are other letters.
+    // ASCII text is safe, except in a character set such as swe7, where some ASCII bytes are other letters.
     if sql.is_ascii() && state.common.lex.charset != ClientCharset::Other {
         return Ok(());
     }

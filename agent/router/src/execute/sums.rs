@@ -32,7 +32,7 @@ pub(super) fn add(sum: &mut TextResult, more: TextResult, is_copy: impl Fn(&Vec<
             let both = number(known).zip(number(&value));
             *known = match &column.name[..] {
                 name if SUMMED.contains(&name) => cell(both.map(|(a, b)| a.saturating_add(b))),
-                // A server adds up the checksums of the rows in 32 bits.
+                // Add the shards' checksums modulo 2^32, as MySQL adds the checksums of rows.
                 b"Checksum" => cell(both.map(|(a, b)| a.wrapping_add(b) % (1 << 32))),
                 b"Auto_increment" => cell(number(known).max(number(&value))),
                 b"Update_time" | b"Check_time" => known.take().max(value),

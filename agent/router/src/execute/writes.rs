@@ -95,7 +95,7 @@ impl Executor<'_> {
         if was_implicit && done.is_ok() {
             self.delete_leftovers().await;
         }
-        // ROW_COUNT() of the connection is now that of COMMIT, not that of the client's statement.
+        // Mark the connection's ROW_COUNT() as stale: it is now that of COMMIT, not of the client's statement.
         self.state.answered += 1;
         let mut changes = done?;
         if let Some(first) = changes.first_number {
@@ -164,7 +164,7 @@ impl Executor<'_> {
                 .iter()
                 .all(|it| matches!(it.what, StepKind::Part(_)) && !it.inserts_one)
         {
-            // A server undoes a single statement itself.
+            // No savepoint is needed: MySQL itself rolls back a single statement that fails.
             return run_steps(self, steps, new_ids).await;
         }
         self.undone_on_failure(async |this| run_steps(this, steps, new_ids).await)

@@ -126,7 +126,7 @@ impl OnlineAlter<'_, '_> {
                 after SET ddl_strategy = 'direct', MySQL alters the table and may block writes";
             return Err(refused(reason).into());
         }
-        // A workflow has all rights, so a right on the one table is not enough.
+        // Require the ddl right on the whole keyspace, not just the table, because a workflow runs with all rights.
         Migrations::of(self.executor).check_ddl_right(&keyspace)?;
         self.executor.commit_before(sql).await?;
         let (migrations, process) = (Migrations::of(self.executor), &self.executor.state.process);

@@ -42,7 +42,7 @@ fn facts(worker: &Worker, state: &mut State, analysis: Analysis) -> Facts {
     facts.push(("target", target(declared, role)));
     let mut written = None;
     match resolve(worker, state, &request, false) {
-        // The session's own server says nothing about the shards that the planner chooses.
+        // For a sharded statement, do not show the session's own server: the planner chooses the shards.
         Resolution::Ready(_) if catalog.is_some() => {
             let advice =
                 "use VEXPLAIN PLAN for their SQL, or VEXPLAIN QUERIES for their rows and times";

@@ -31,7 +31,7 @@ pub(super) async fn show_export(worker: &Worker, state: &State) -> Result<LocalR
     }
     let first = shards.first().ok_or_else(unknown)?;
     let (role, mut state) = (state.role(), OwnAccount::of(worker, state).session());
-    // A dump from replicas needs no primary.
+    // Use the session's tablet role, so that a dump from replicas works without a primary.
     let name = database.name().to_owned();
     state.common.database = Some(Database::Keyspace { name, role });
     let mut request = internal::request(COUNT_PROGRAMS, &state)?;

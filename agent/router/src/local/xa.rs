@@ -61,7 +61,7 @@ impl XaStatement {
             Some(key) if self.traits.contains(Traits::XA) => {
                 return start(executor, &key, request, kind).await.map(Some);
             }
-            // Without a readable XID no owner can be recorded, and any writer could end the transaction.
+            // Refuse an XID that the router cannot parse: with no owner recorded, any writer could end the transaction.
             None if self.traits.contains(Traits::XA) && !state.is_administrator() => {
                 let sql = request.sql(state.common.capabilities).unwrap_or_default();
                 executor.check_syntax(sql).await?;
@@ -210,7 +210,7 @@ impl PreparedTransactions<'_> {
 async fn record_owner(worker: &Worker, state: &mut State, key: &Key) -> Result<(), Failure> {
     let set = state.lease.as_ref().map(|it| &it.place.replica_set);
     let snapshot = worker.topology.load();
-    // Agents of release 0.3 would take the session for a hanging atomic commit, and end it.
+    // Record no owner under agents of release 0.3: they would take the session for a hung atomic commit, and end it.
     let is_ready = set
         .and_then(|it| snapshot.replica_set(it))
         .is_some_and(|it| it.has_keyspace_accounts);

@@ -13,7 +13,7 @@ use crate::elsewhere::Elsewhere;
 /// The interval between checks, and the time after which a statement counts as waiting.
 const PERIOD: Duration = Duration::from_millis(250);
 
-/// Runs until the router stops. A deadlock that no single server sees involves a session with several connections.
+/// Runs until the router stops. Watches only sessions with several connections: a cross-server deadlock needs one.
 pub async fn watch(sessions: Arc<Processlist>, leader: Elsewhere) {
     loop {
         sleep(PERIOD).await;
@@ -22,7 +22,7 @@ pub async fn watch(sessions: Arc<Processlist>, leader: Elsewhere) {
                 what: Some(What::FindDeadlocks(FindDeadlocks {})),
                 ..AgentRequest::default()
             };
-            // Without a leader, innodb_lock_wait_timeout ends the wait.
+            // Ignore errors: without a leading coordinator, `innodb_lock_wait_timeout` ends the deadlock.
             drop(leader.ask(question).await);
         }
     }

@@ -25,7 +25,7 @@ const COUNTED_TYPES_LENGTH_MIN: usize = 1 << 10;
 /// The most bytes of parameter types cached per connection: enough for a statement with the most parameters.
 const TYPES_LENGTH_MAX: usize = 256 << 10;
 
-/// Everything that determines a prepared statement on the server. Equal contents can share one.
+/// Everything that determines a prepared statement on the server. Sessions with equal values can share a statement.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Content {
     /// The packets of the COM_STMT_PREPARE.

@@ -50,7 +50,7 @@ impl Shares {
         if let Some(limit) = self.limits.get(endpoint).and_then(|it| it.get(keyspace)) {
             return Some(Rc::clone(limit));
         }
-        // The pool's own limit counts these connections for the metrics.
+        // Use a dummy gauge, because the pool's overall limit already counts these connections in the metrics.
         let limit = Limit::new(connections - reserve(connections), Gauge::default());
         let of_server = self.limits.entry(endpoint.clone()).or_default();
         of_server.insert(keyspace.to_owned(), Rc::clone(&limit));

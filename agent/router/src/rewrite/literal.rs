@@ -27,7 +27,8 @@ impl Writer<'_> {
             Value::Decimal(digits) if is_decimal(digits) => digits.clone(),
             // The client controls these bytes, so an invalid decimal is quoted to prevent SQL injection.
             Value::Decimal(text) => self.text(text),
-            // Drivers also bind binary data as strings, and a VECTOR column rejects text.
+            // Write invalid UTF-8 as binary: drivers also bind binary data as strings, and a VECTOR column rejects
+            // text.
             Value::Text(bytes)
                 if self.charset.starts_with("utf8") && str::from_utf8(bytes).is_err() =>
             {
@@ -52,7 +53,7 @@ impl Writer<'_> {
 
     fn text(&self, text: &[u8]) -> Vec<u8> {
         if !self.options.charset.is_ascii_safe() {
-            // In this character set, a quote or backslash byte may be half of a character.
+            // Do not escape byte by byte: in this character set, a quote or backslash byte may be half of a character.
             return string(self.charset, text).into_bytes();
         }
         let mut out = Vec::with_capacity(text.len() + 2);

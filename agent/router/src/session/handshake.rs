@@ -393,7 +393,7 @@ fn next_plugin(claim: &Claim, is_encrypted: bool) -> (Plugin, Option<Nonce>) {
     match claim.auth_plugin.as_slice() {
         NATIVE_PLUGIN => (Plugin::Native, claim.nonce.filter(|_| has_response)),
         CACHING_SHA2_PLUGIN => (Plugin::CachingSha2, claim.nonce),
-        // Some clients that name this plugin support no other.
+        // Accept the cleartext plugin over TLS, because some clients that ask for it support no other.
         CLEAR_PLUGIN if is_encrypted => (Plugin::Clear, claim.nonce.filter(|_| has_response)),
         _ => (Plugin::CachingSha2, None),
     }

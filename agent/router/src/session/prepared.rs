@@ -148,7 +148,7 @@ impl Session {
         let mut request = execution_of(statement, id, flags);
         let (needs, parent) = (statement.needs, statement.parent.take());
         let is_read_anew = statement.lex != self.state.common.lex;
-        // Long data is dropped when an execution ends.
+        // An execution with long data cannot be planned again, because that data is dropped when it ends.
         let is_atomic = statement.is_query && statement.long_data.is_empty();
         self.allow_replan(is_atomic);
         if keeps_other_length {

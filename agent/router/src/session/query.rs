@@ -168,7 +168,8 @@ impl Session {
         let state = &self.state;
         state.has_capability(Capabilities::MULTI_STATEMENTS)
             && !analysis.uploads
-            // An atomic commit needs its COMMIT as a statement of its own.
+            // Split the query if the router must see each statement: an atomic commit, for one, needs a separate
+            // COMMIT.
             && (self.catalog_for(analysis).is_some() || self.transaction.may_be_atomic() || watches_one_of(&self.worker, state, sql)
                 || statements(sql, &state.common.lex).any(|it| it.kind == Kind::Xa))
     }

@@ -44,7 +44,7 @@ impl Session {
             return None;
         };
         self.worker.metrics.plans_reused.inc();
-        // With several shards, a table with a vindex has a sequence for its AUTO_INCREMENT column.
+        // With several shards, MySQL generates no ids (a sequence does), so LAST_INSERT_ID() must not change.
         self.context.keeps_insert_id = catalog.home().is_some_and(|it| it.shards.len() > 1);
         Some((target, text))
     }

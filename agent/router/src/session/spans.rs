@@ -63,7 +63,7 @@ pub(super) fn trace_execution(
         return;
     };
     let wire = &mut request.wire;
-    // With long data, it is not known which values the packet contains.
+    // Do not search for a trace context after long data: it is then unknown which values the packet contains.
     let named = if is_single(wire) && statement.long_data.is_empty() {
         let (count, types) = (statement.parameters, &statement.types);
         Named::by_execution(wire, count, types, state.common.capabilities)

@@ -28,7 +28,7 @@ impl Session {
         incoming: &Incoming,
     ) -> Handled {
         match command {
-            // The router keeps no list of replicas, and the binlog dump command checks the rights.
+            // Just reply OK: the router keeps no list of replicas, and rights are checked at the binlog dump command.
             CommandByte::REGISTER_REPLICA => {
                 self.reply(LocalReply::Done, incoming.reply_sequence).await
             }

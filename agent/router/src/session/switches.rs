@@ -71,7 +71,7 @@ impl Switches {
         let snapshot = worker.topology.load();
         self.replans < REPLANS_IN_MOVE_MAX
             && snapshot.keyspaces.iter().any(|it| it.moving().is_some())
-            // While a keyspace has both old and new shards, missing tables are retried too, and must fail sooner.
+            // No long retries while a keyspace has old and new shards: they would delay errors for missing tables.
             && !snapshot.keyspaces.iter().any(|it| it.has_two_layouts())
     }
 
@@ -88,7 +88,7 @@ pub(super) fn explained_by_switch(worker: &Worker, state: &State, failure: Failu
     let Failure::Answer(error) = &failure else {
         return failure;
     };
-    // The planner finds no columns for a table that has been moved, and may refuse the statement for that.
+    // Treat a planner refusal like "no such table": the planner finds no columns for a table that has moved.
     let code = match error {
         RouterError::OverShards(_) if error.code() != TOO_BIG_SELECT => NO_SUCH_TABLE,
         _ => error.code(),
@@ -283,7 +283,8 @@ impl SwitchFollower<'_> {
         }) {
             return;
         }
-        // A replica that has the session's writes may not have them in the copy yet. The GTID is of one replica set only.
+        // Make replica reads also wait for the switch's GTID: a replica may have the session's writes in the old tables
+        // but not yet in their copy. That works only on a keyspace with one replica set, as the GTID covers only one.
         let mut sets = keyspace.shards.iter().map(|it| &it.replica_set);
         if let Some(set) = sets.next().filter(|first| sets.all(|it| it == *first))
             && before

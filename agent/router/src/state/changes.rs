@@ -25,7 +25,7 @@ impl State {
                     self.common.written.borrow_mut().extend(written);
                     continue;
                 }
-                // Variable changes come first and also set this flag. If there were none, other state has changed.
+                // "State changed" without a preceding variable change means other session state, so pin the connection.
                 SessionChange::StateChanged(true) if changed.is_none() => {
                     self.pins.state = true;
                     continue;

@@ -68,7 +68,7 @@ impl LockChange {
         if !(is_once && is(open, "(") && (is(verb, "select") || is(verb, "do"))) {
             return None;
         }
-        // A non-ASCII name may mean another lock once the character set has changed.
+        // Count only ASCII lock names: another name may mean a different lock once the character set has changed.
         let name = |word: &Word<'_>| {
             let is_plain = word.0 == TokenKind::Text && word.1.is_ascii();
             is_plain.then(|| string_value(word.1, options).into_owned())

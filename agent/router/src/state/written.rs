@@ -47,7 +47,7 @@ impl Written {
     #[must_use]
     pub fn last(&self) -> Option<(&[u8], u64)> {
         let (source, number) = self.text.rsplit_once(':')?;
-        // The server's UUID is followed at most by a tag, which never begins with a digit.
+        // A part after the UUID that starts with a digit is an interval, because a GTID tag never starts with one.
         let is_interval = |part: &str| part.starts_with(|it: char| it.is_ascii_digit());
         let is_one = !source.contains(',') && !source.split(':').skip(1).any(is_interval);
         let number = number.parse().ok().filter(|_| is_one)?;

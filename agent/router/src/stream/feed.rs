@@ -146,7 +146,7 @@ impl Feed {
             self.leave_out(&event);
             return Ok(());
         }
-        // Every source begins with a rotate event that has a checksum.
+        // A source's first event, a rotate event, always has a checksum. Remove it if the client expects none.
         let is_first = std::mem::take(&mut self.is_first);
         match found {
             Event::Between if is_first && !self.checksums => self.put(&without_checksum(&event)),

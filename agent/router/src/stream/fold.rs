@@ -127,7 +127,8 @@ impl Folder {
         let found = self.reader.take(&event)?;
         match (std::mem::take(&mut self.position), &found) {
             (position, Event::Heartbeat) => {
-                // A replica adds up the lengths of its events, and stops at a heartbeat that names an earlier position.
+                // Rewriting XA may lengthen the log, so reset the client's position with a rotate event: a replica adds
+                // up event lengths, and stops at a heartbeat that names an earlier position.
                 if !self.is_inside() && std::mem::take(&mut self.has_folded) {
                     let rotation = rotation_at(&event, self.reader.has_checksums());
                     self.output

@@ -70,7 +70,7 @@ fn reference_tables(keyspace: &KeyspaceRoute) -> Vec<Vec<u8>> {
         .tables()
         .filter(|(_, it)| matches!(it.kind, TableKind::Reference { .. }));
     let names = Vec::from_iter(copied.map(|(name, _)| name.to_vec()));
-    // A server may log names in lower case.
+    // Also include the names in lower case, because a server may log them that way.
     let lower = names.iter().map(|it| {
         NameCase::Insensitive
             .key(&String::from_utf8_lossy(it))
@@ -153,7 +153,7 @@ impl Streamer<'_> {
                 rewriter,
                 ..
             } = &mut merge;
-            // A shard move may be about to add a replica set, whose next transaction may be older.
+            // Pause while a shard move switches: it may add a replica set whose next transaction is older.
             if *is_switching {
                 if self
                     .pull(

@@ -10,7 +10,8 @@ use super::fold::Gtid;
 use super::may_stream;
 use crate::error::RouterError;
 
-/// `have` without the GTIDs of servers that this replica set was cloned from. Their later writes do not count as lost.
+/// `have` without the GTIDs inherited from the replica sets that this one was cloned from, so that their later writes
+/// are not mistaken for transactions that this replica set has lost.
 pub fn without_inherited(
     snapshot: &RoutingSnapshot,
     set: &ReplicaSetName,

@@ -26,7 +26,7 @@ pub fn chosen_mode<'a>(
         Some(Mode::Single) => return Some(TransactionMode::Multi),
         None => {}
     }
-    // The schema of a shard is `KEYSPACE$FROM_TO`.
+    // Reduce each shard's schema name, `KEYSPACE$FROM_TO`, to its keyspace name.
     let names = schemas.into_iter().filter_map(|it| it.split('$').next());
     let keyspaces = names
         .chain([own.database_name()])

@@ -229,7 +229,7 @@ impl Transaction {
             .iter()
             .filter(|it| is_member(it) && it.state.has_written);
         let may_tear = writers.count() + usize::from(own.has_written) > 1;
-        // Only COMMIT is sure to end the transaction.
+        // Check without XA END if several participants have written, or if the request may not end the transaction.
         let stays_open = may_tear || request.ends_transaction.is_none();
         for participant in &mut self.others {
             let state = &mut participant.state;
@@ -277,7 +277,7 @@ impl Transaction {
                     .await;
             }
             return Err(if is_unknown(&error) {
-                // Whether or not the lookup rows were committed, none of the client's rows is.
+                // The lookup commit's outcome is unknown, but the client's rows are certainly not committed.
                 RouterError::TransactionLost {
                     replica_set: participant.replica_set.to_string(),
                 }
@@ -418,7 +418,7 @@ async fn commits(worker: &Worker, own: &mut State, request: &Request) -> Result<
         b"0" | b"off" | b"false" => Some(false),
         _ => None,
     };
-    // In a SET with several assignments, MySQL commits nothing if another assignment fails.
+    // Refuse a SET that may commit and has other assignments: if one of them failed, MySQL would not commit.
     if assignments.len() > 1 && values.any(|it| is_on(it) != Some(false)) {
         return Err(CommitError::NotAlone.into());
     }
@@ -443,7 +443,7 @@ async fn commits(worker: &Worker, own: &mut State, request: &Request) -> Result<
 /// Whether a participant can still commit. It also asks the server, because the routing may be stale or the connection
 /// broken. For an XA branch that check is XA END, unless it `stays_open`.
 pub(super) async fn can_commit(worker: &Worker, state: &mut State, stays_open: bool) -> bool {
-    // A primary that was replaced may still answer, but gets no acknowledgement for a commit.
+    // A replaced primary cannot commit: it may still answer, but no replica acknowledges its transactions.
     let lease = state.lease.as_ref();
     if lease
         .is_some_and(|it| it.place.is_primary() && it.place.is_replaced(&worker.topology.load()))

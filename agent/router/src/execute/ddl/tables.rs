@@ -157,7 +157,7 @@ impl<'a> DdlRun<'_, 'a> {
         if !tables.is_temporary {
             return Ok(stored);
         } else if stored[0] {
-            // A view on the permanent table would read the temporary one.
+            // Refuse the name, because a view on the permanent table would read the temporary table instead.
             let what = "a temporary table with the name of a permanent table; choose another name";
             return Err(Refusal::Construct(what.to_owned()).into());
         }

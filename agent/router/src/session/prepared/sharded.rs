@@ -104,7 +104,7 @@ impl Session {
             .catalog_for(&self.state, &statement.schemas, false)
             .filter(|_| is_plain)?;
         let (target, mut text) = self.cached_text(&catalog, &bound.sql)?;
-        // A cached plan changes only the table's name, which nearly always comes before the first value.
+        // Put the `?` placeholders back. A cached plan changes only the table name, which nearly always precedes them.
         text.truncate(text.strip_suffix(&bound.sql[bound.first..])?.len());
         text.extend_from_slice(&whole[bound.first..]);
         text.insert(0, COM_STMT_PREPARE);
@@ -136,7 +136,7 @@ impl Session {
         let Some(text) = text else {
             return Ok(());
         };
-        // A response without rows is the same in the text and binary protocols.
+        // Send statements that return no rows as plain text: their response is the same in the binary protocol.
         let has_no_rows = matches!(
             analysis.first.kind,
             Kind::Insert | Kind::Replace | Kind::Update | Kind::Delete

@@ -89,7 +89,7 @@ impl SwitchFollower<'_> {
         }
         drop(written);
         self.state.forget_places();
-        // An unsharded keyspace cannot continue a transaction on another server, and an older snapshot may lack rows.
+        // End the transaction if the keyspace is unsharded (it cannot change servers), or its snapshot may lack rows.
         let must_end = if self.state.is_in_transaction() {
             !is_sharded(keyspace) || self.transaction.may_miss_rows_at(self.state, &handover.to)
         } else {
@@ -114,7 +114,8 @@ impl SwitchFollower<'_> {
         let is_own = self.state.database_name() == name;
         let has_lost_locks =
             is_own && has_first_moved && self.transaction.has_locks_at(self.state, from);
-        // Sharded plans can use extra connections. Other statements need the first shard, or the one chosen with USE.
+        // Check whether the session's default shard (the first, or the one chosen with USE) has moved. Unplanned
+        // statements run there, while sharded plans can use extra connections.
         let home = find_replica_set(now, self.state.database(), &[]).ok();
         let has_home_moved = home.is_some_and(|(set, schema)| {
             set.name != *from

@@ -38,7 +38,7 @@ impl GrantedTables {
         // Use ANSI_QUOTES: in other modes a double-quoted string cannot appear in place of a table name.
         let options = LexOptions::default().with_sql_mode(b"ANSI_QUOTES");
         let ddl = DdlStatement::parse(sql, &options);
-        // The other tables of CREATE and ALTER are the parents of foreign keys.
+        // For CREATE and ALTER, check only the first table: the others are just the parents of foreign keys.
         let subjects = if matches!(ddl.operation, Operation::Drop | Operation::Rename) {
             usize::MAX
         } else {

@@ -80,7 +80,7 @@ impl Learner {
             }
             found => self.rewriter.take(&found, event, &mut self.feed).is_err(),
         };
-        // The transactions that were skipped may have changed the rows learned so far.
+        // After a gap, forget the rows learned so far, because the skipped transactions may have changed them.
         if has_gap {
             self.forget();
         }

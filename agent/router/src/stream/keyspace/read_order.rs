@@ -63,7 +63,8 @@ impl ReadOrder {
                 .passed
                 .union(&passed.closed_at)
                 .union(&passed.opened_at);
-            // Before the move's switch, the new replica set's log has only copied rows, and may have been purged.
+            // Skip the new replica set's log up to the move's switch: it has only copied rows, and may have been
+            // purged.
             if passed.are_first {
                 *have = have.union(&passed.opened_at);
             }

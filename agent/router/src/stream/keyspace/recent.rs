@@ -151,7 +151,7 @@ impl RecentRows {
         if !REMOVING_WORDS.iter().any(|it| has(it.as_bytes())) {
             return;
         }
-        // Names with non-ASCII characters or backticks may be spelled differently in the statement.
+        // Assume a match for names with non-ASCII characters or backticks: the statement may spell them differently.
         let may_name = |name: &[u8]| !name.is_ascii() || name.contains(&b'`') || has(name);
         let is_hit = |(shard, name): &(Name, Name)| {
             (schemas.contains(&&shard[..]) || has(shard)) && may_name(name)

@@ -89,7 +89,7 @@ impl Rewriter {
     fn is_first_shard(&self, schema: &[u8]) -> Option<bool> {
         let (name, range) = schema.split_at_checked(self.keyspace.len())?;
         match range {
-            // A server may log names in lower case. No two keyspaces differ only in that.
+            // Ignore case, because a server may log names in lower case. No two keyspace names differ only in case.
             _ if !name.eq_ignore_ascii_case(self.keyspace.as_bytes()) => None,
             [] | [b'$', b'_', ..] => Some(true),
             [b'$', ..] => Some(false),
@@ -165,7 +165,7 @@ impl Rewriter {
                 return self.take_table(schema, table, event).map_err(unreadable);
             }
             Event::Statement { schemas, text } => {
-                // The renames of a move leave the rows in their shards.
+                // DDL may remove remembered rows. Skip a workflow's internal renames, which leave rows in their shards.
                 if let Some(recent) = &mut self.recent
                     && !matches!(Mark::of(text), Some((_, Mark::Internal)))
                 {
@@ -186,7 +186,7 @@ impl Rewriter {
     }
 
     fn take_table(&mut self, schema: &[u8], table: &[u8], map: &[u8]) -> Result<(), Malformed> {
-        // A workflow's transactions begin with a row of its own schema.
+        // Recognize a workflow's transaction by its first row, which is always in the workflow's own schema.
         self.open.is_copy |= !self.open.has_rows && schema.starts_with(SCHEMA_PREFIX.as_bytes());
         let Some(is_first) = self.is_first_shard(schema) else {
             return Ok(());
