@@ -79,7 +79,7 @@ pub struct Runner {
     jobs: BTreeMap<JobId, Running<JobReport>>,
     archiver: Option<(Tasks, Running<ArchiveReport>)>,
     archiver_wanted: Instant,
-    /// Whether jobs may have left files behind.
+    /// Whether backup or restore jobs may have left files behind that still have to be removed.
     is_littered: bool,
 }
 
@@ -264,7 +264,7 @@ impl Runner {
                 .map_err(|it| it.kind())
             {
                 Ok(()) | Err(std::io::ErrorKind::NotFound) => {}
-                // A process that was just stopped may still be writing to the directory.
+                // Try again later: a process that was just stopped may still be writing to the directory.
                 Err(std::io::ErrorKind::DirectoryNotEmpty) => self.is_littered = true,
                 Err(error) => {
                     tracing::warn!(dir = %dir.display(), %error, "the files of a job cannot be removed")

@@ -71,7 +71,7 @@ impl Probes {
             .send_if_modified(|open| std::mem::replace(open, life) != life);
     }
 
-    /// The start number of mysqld if it is running and still the run that was opened for writes, or else `None`.
+    /// The incarnation number of mysqld, if it is up and has not restarted since it was opened for writes.
     fn open_life(&self, observed: &Observed) -> writes::Open {
         self.open
             .borrow()
@@ -118,8 +118,8 @@ pub(super) struct BackgroundProbes {
 }
 
 impl BackgroundProbes {
-    /// Keeps reporting probe results while the supervisor's loop may hang on its disk. Returns if the running action
-    /// must be abandoned: the disk is bad, and a newer epoch's order, such as a fence, must not wait for it.
+    /// Keeps reporting probe results while the supervisor's loop may hang on its disk. Returns only when the running
+    /// action must be abandoned: the disk is bad, and a newer epoch's order, such as a fence, must not wait for it.
     pub(super) async fn go_on(self) -> String {
         let mut ticks = interval(PERIOD);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);

@@ -8,7 +8,7 @@ use crate::mysqld::{
     admin_conn::{AdminConn, AdminError},
 };
 
-/// Counts connections, including this one. The caller restricts it to accounts that are not applications'.
+/// Counts connections, including the one that asks. The caller adds a condition that leaves out applications.
 const OWN: &str = "SELECT COUNT(*) FROM performance_schema.threads WHERE type = 'FOREGROUND' AND processlist_id IS NOT NULL";
 /// The configured `max_connections` is restored once more than this many of its connections are free.
 const CALM: u32 = 8;
@@ -34,7 +34,7 @@ enum LimitChange {
 }
 
 fn limit_change(widened: Option<RaisedLimit>, connected: u32, max: u32) -> LimitChange {
-    // If somebody else has changed the limit since, their value counts as the configured one.
+    // If somebody else has changed `max_connections` since the agent raised it, their value counts as configured.
     let widened = widened.filter(|it| it.now == max);
     let configured = widened.map_or(max, |it| it.configured);
     match widened {

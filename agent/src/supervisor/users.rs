@@ -191,7 +191,8 @@ impl Users {
         }
     }
 
-    /// Warms mysqld's password cache. After a change of primary all routers log in at once while writers wait.
+    /// Logs the users in once to fill mysqld's password cache. That speeds up a change of primary, after which all
+    /// routers log in at once while writers wait.
     fn introduce(&self, socket: &Path, credentials: &Credentials) {
         let secret = credentials.app.expose();
         let users = self.wanted.iter().flatten().take(INTRODUCED_MAX);

@@ -74,7 +74,8 @@ async fn carry_out(
             epoch, incarnation, ..
         } => {
             let row = epoch_row(*epoch, alias, *incarnation);
-            // Try the insert first: writers wait for this row, and the tables exist in every epoch but the first.
+            // Insert first, and create the internal tables only if they are missing, as in the first epoch:
+            // applications cannot write until this row is committed.
             match conn.execute_within(&row, ACKNOWLEDGED_LIMIT).await {
                 Err(error) if is_without_table(&error) => {
                     make_internal_tables(&mut conn).await?;

@@ -29,7 +29,8 @@ use crate::{
 
 /// The pause between the end of one write and the start of the next.
 const PERIOD: Duration = Duration::from_millis(500);
-/// A write that takes longer is reported. A failed one is retried first, in case only the connection was lost.
+/// A heartbeat write that takes longer than this is reported. A failed write is retried before it is reported, in case
+/// only the connection was lost.
 const DEADLINE: Duration = Duration::from_millis(1_000);
 /// The timeout of a write, long enough to wait for semi-sync acknowledgements until this primary is replaced.
 const HANGING_LIMIT: Duration = Duration::from_secs(3_600);
@@ -39,7 +40,7 @@ const NO_SUCH_TABLE: [u16; 2] = [1146, 1049];
 /// MySQL's ER_LOCK_WAIT_TIMEOUT. It counts as a write that hung, not as one that was refused.
 const LOCK_WAIT_TIMEOUT: u16 = 1205;
 
-/// The start number of the mysqld that accepts writes, or `None` if it does not accept any.
+/// The incarnation number of mysqld (one per start) while it accepts writes, or `None` while it does not.
 pub(super) type Open = Option<u64>;
 
 /// The results of the heartbeat writes so far.

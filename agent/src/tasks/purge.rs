@@ -37,7 +37,7 @@ impl Purger {
                 match self.round(archived.as_ref(), &says).await {
                     Ok(()) if archived.is_none() => break,
                     Ok(()) => {}
-                    // mysqld may be down, or a clone may hold its backup lock.
+                    // A failed purge is just retried: mysqld may be down, or a clone may hold the backup lock.
                     Err(error) => {
                         tracing::debug!(%error, "cannot purge binary logs now; will retry")
                     }

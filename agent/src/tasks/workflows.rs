@@ -71,7 +71,7 @@ impl Workflows {
             tokio::select! {
                 Ok(()) = orders.changed() => {
                     let new = orders.borrow_and_update().as_ref().map(|it| it.desired.clone());
-                    // A deposed leader may still send older desired states.
+                    // Ignore a desired state of an older generation, which a deposed coordinator leader may still send.
                     let generation = |it: &Option<Desired>| it.as_ref().map(|it| it.generation);
                     if generation(&new) >= generation(&newest) {
                         newest = new;
@@ -140,8 +140,8 @@ impl Workflows {
     }
 }
 
-/// Whether mysqld is running but did not answer. It stays primary until the coordinator withdraws its orders: stopping
-/// the workflows would restart a comparison or a move's copy from the beginning.
+/// Whether mysqld is running but did not answer. Its workflows then continue until the coordinator withdraws them,
+/// because stopping them would restart a comparison or a move's copy from the beginning.
 fn has_missed_probe(report: &Report) -> bool {
     let is_down = matches!(
         report.mysqld,

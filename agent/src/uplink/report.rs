@@ -56,7 +56,7 @@ pub struct TaskChannels {
     pub orders: watch::Sender<Option<Arrival>>,
     pub reports: watch::Sender<Option<Box<TaskReports>>>,
     pub workflows: watch::Sender<WorkflowReports>,
-    /// The server has the tables and privileges for atomic commits.
+    /// Whether this tablet's mysqld has the tables and privileges that atomic commits need.
     pub commits_atomically: watch::Sender<bool>,
     pub row_check: watch::Sender<vt_proto::wire::RowCheck>,
     /// Signals that a workflow report must be sent at once.
@@ -157,7 +157,7 @@ impl Uplink {
         }
     }
 
-    /// Passes a desired state to the supervisor first, then to the tasks, whose requests may need it to be known there.
+    /// Passes a desired state to the supervisor before the tasks, whose requests may rely on the supervisor having it.
     fn hand_over(&self, arrival: Arrival) {
         learn(&self.shared.cluster_id, &arrival.cluster_id);
         let mut goal = arrival.clone();

@@ -229,7 +229,7 @@ impl Saver {
             Ok(Err(error)) => {
                 tracing::warn!(path = %self.path.display(), %error, "cannot save the routing snapshot");
             }
-            // The runtime is shutting down.
+            // The write task was cancelled because the runtime is shutting down, so there is nothing to log.
             Err(_) => {}
         }
     }

@@ -70,9 +70,9 @@ pub enum VschemaChange {
 }
 
 impl VschemaChange {
-    /// The keyspaces that may hold the lookup table or sequence that this change defines, and thereby exposes to all
-    /// users of the changed keyspace. An unqualified lookup table is in that keyspace; an unqualified sequence may be
-    /// in any of `unsharded`.
+    /// The keyspaces that may hold the lookup table or sequence that this change defines. The change exposes that table
+    /// to all users of the changed keyspace. An unqualified lookup table is in the changed keyspace, which is not
+    /// listed; an unqualified sequence may be in any of `unsharded`.
     pub fn opened_keyspaces(&self, unsharded: impl Iterator<Item = String>) -> Vec<String> {
         let keyspace_of = |name: &str| name.parse::<TableName>().ok()?.keyspace;
         match self {

@@ -296,7 +296,7 @@ mod tests {
         for piece in [&b"\x01\0"[..], b"\0\x09a\x02\0\0\x0a", b"bc"] {
             server.encode_packets(piece, &mut wire);
         }
-        // The client may already have sent its next command.
+        // Receive the client's next command in mid-response: a client may send it before the response has ended.
         server
             .decode(b"\x05\0\0\0\0\0\0\x01\0\0\0\x0e", &mut out)
             .unwrap();

@@ -54,7 +54,7 @@ impl Reach {
             true => reach.shards.clear(),
             false => {}
         }
-        // With a single table, only rows that the shards have already aggregated or sorted are sent.
+        // Only joins count as shipping rows: with one table, shards send rows already aggregated or sorted.
         reach.ships_rows &= statement.tables.len() > 1;
         reach
     }

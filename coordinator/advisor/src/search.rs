@@ -148,7 +148,7 @@ impl<'a> Search<'a> {
         for (done, family) in families.iter().enumerate() {
             progress(done, families.len());
             let start = self.changed(&pinned, subset(family));
-            // Passes no other column families to try: most starts would then end in the same layout, leaving no choice.
+            // Improve without trying other column families, or most starts would end in one layout and leave no choice.
             found.push(self.improved(start, &[]));
         }
         found.push(self.improved(pinned, &[]));

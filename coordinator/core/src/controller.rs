@@ -428,7 +428,7 @@ impl Core {
     fn send_to_set(&mut self, now: Now, set: &ReplicaSetName, effects: &mut Vec<Effect>) {
         let aliases: Vec<TabletAlias> = self.members.of_set(set).cloned().collect();
         for alias in aliases {
-            // An agent that has not reported has no stream here. Its first report gets the desired state.
+            // Skip agents that have not reported: they have no stream, and their first report gets the desired state.
             if self.health.get(&alias).is_some() {
                 self.send(now, &alias, effects);
             }

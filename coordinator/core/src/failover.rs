@@ -248,7 +248,8 @@ pub fn generation(state: &State, members: &SetMembers, set: &ReplicaSetName) -> 
         .filter_map(|alias| state.tablets.get(alias))
         .map(|tablet| tablet.revision);
     let shards = members.shards_of(state, set).map(|shard| shard.revision);
-    // A set being cloned follows the source set's primary, so that record counts. Ending the clone writes its own.
+    // A set that is being cloned replicates from the source set's primary, so the source's revision counts too. The
+    // generation does not fall afterwards, because ending the clone rewrites this set's own record.
     let cloned = crate::log::moves::cloning_into(state, set);
     let source = cloned.and_then(|it| Some(state.replica_sets.get(&it.from)?.revision));
     let newest = record

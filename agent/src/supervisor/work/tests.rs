@@ -216,7 +216,7 @@ async fn commits_received_before_a_replica_enables_semi_sync_are_acknowledged_on
     };
     let socket = pair.source.layout().socket();
     let passwords = secrets(&pair.source);
-    // The first time, even the creation of the `epochs` table is among the waiting commits.
+    // Each statement waits for an acknowledgement in turn. In a first epoch, even creating `epochs` can wait.
     let internal = [
         "CREATE DATABASE vitrail",
         "CREATE TABLE vitrail.epochs (id BIGINT UNSIGNED NOT NULL AUTO_INCREMENT PRIMARY KEY, epoch BIGINT UNSIGNED NOT NULL, \

@@ -238,7 +238,7 @@ fn drop_column_vindex(own: &str, keyspace: &mut Keyspace, table: &str, name: &st
         return Err(format!("vindex {name} not defined in table {own}.{table}"));
     };
     if at == 0 && vindexes.len() > 1 {
-        // Vitess would make the next vindex the primary one, and then no longer find the rows.
+        // Refuse this. Vitess would make the next vindex the primary one, and then no longer find the existing rows.
         return Err(format!(
             "vindex {name} is the primary vindex of table {own}.{table}: drop the table's other vindexes first"
         ));

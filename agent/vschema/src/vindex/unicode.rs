@@ -13,7 +13,8 @@ type Range = [u8; 6];
 /// Up to three characters, and their weights.
 type Contraction = [u8; 12];
 
-/// The character ranges, sorted by first character. Its top bit means that the last weight grows with each character.
+/// The character ranges, sorted by first character. If the top bit of that character is set, the last weight grows with
+/// each character of the range.
 static RANGES: &[Range] = include_bytes!("unicode/ranges.bin").as_chunks().0;
 /// Character sequences whose weights differ from those of their characters, sorted.
 static CONTRACTIONS: &[Contraction] = include_bytes!("unicode/contractions.bin").as_chunks().0;

@@ -43,7 +43,7 @@ impl DumpRequest {
     #[must_use]
     pub fn encode(&self) -> Vec<u8> {
         let count = self.have.len() as u64;
-        // Servers before 8.3 know only the form without tags.
+        // Use the tagged encoding only if a GTID has a tag, because servers before 8.3 cannot read it.
         let tagged = self.have.iter().any(|source| !source.tag.is_empty());
         let head = if tagged { TAGGED | count << 8 } else { count };
         let mut set = head.to_le_bytes().to_vec();

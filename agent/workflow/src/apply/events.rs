@@ -30,7 +30,7 @@ const RETRY_PAUSE: Duration = Duration::from_millis(300);
 pub async fn work(process: &mut Process, kind: &impl MoveKind) -> Result<()> {
     process.retry_pause = RETRY_PAUSE;
     match Box::pin(give_or_take(process, kind)).await {
-        // Errors during clean-up are retried too, because no order follows `complete` or `cancel` to resume them.
+        // Retry every error during clean-up: after `complete` or `cancel`, no later order would resume the work.
         Err(error) if process.report.step() == WorkflowStep::Cleaning => {
             let message = error.message(&process.report, &process.inputs.borrow());
             Err(Error::Temporary(message))

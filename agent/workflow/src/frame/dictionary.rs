@@ -229,13 +229,13 @@ impl Session {
         source: &Name,
         constraints: &[String],
     ) -> Result<()> {
-        // SHOW CREATE TABLE would lose characters of four bytes in defaults and ENUM members.
+        // Use LIKE, because SHOW CREATE TABLE would lose four-byte characters in defaults and ENUM members.
         self.ddl(id, &format!("CREATE TABLE {target} LIKE {source}"))
             .await?;
         if constraints.is_empty() {
             return Ok(());
         }
-        // CREATE TABLE ... LIKE omits foreign keys and renames CHECK constraints.
+        // Recreate the constraints, because CREATE TABLE ... LIKE omits foreign keys and renames CHECK constraints.
         let sql = format!(
             "SELECT constraint_name FROM information_schema.table_constraints WHERE {} AND constraint_type = 'CHECK'",
             is_named(target)

@@ -95,7 +95,7 @@ impl Process {
                 self.publish();
                 sleep(self.retry_pause).await;
             } else {
-                // The message may quote a row, so it goes only to the coordinator.
+                // The error message may quote a row, so it is sent to the coordinator but not logged here.
                 tracing::warn!(
                     workflow,
                     "the workflow has stopped: see `vtctl workflow show`"

@@ -81,7 +81,7 @@ impl Session {
                 needed.remove(&key.of_result(&row).unwrap_or_default());
             }
         }
-        // The stored entry may be spelled differently and still be equal under its collation.
+        // Look up each remaining entry alone: the stored one may be spelled differently but equal under its collation.
         let mut missing = Vec::new();
         for (entry, owner) in needed {
             if self.rows(&query(&[entry])).await?.is_empty() {

@@ -97,7 +97,7 @@ impl CopyKind for AlterTable {
         checked.rows = checked.rows.max(counted);
         let is_small = counted <= SMALL_ROWS_MAX && checked.bytes <= SMALL_BYTES_MAX;
         checked.problems = job.problems(self, session).await?.problems;
-        // The trial tables exist only on this server and only for a moment.
+        // Try the statement on an empty table in a scratch schema, which is not replicated and is dropped at once.
         let trial = format!("{SCHEMA_PREFIX}trial");
         session.run("COMMIT").await?;
         session.run("SET SESSION sql_log_bin = 0").await?;
@@ -152,7 +152,7 @@ impl AlterTable {
         session.run(&format!("USE {}", quoted(schema))).await?;
         let marked = format!("{}{statement}", Mark::Internal.comment(job.places.id));
         let outcome = session.rows_with(&self.settings(), &marked).await.map(drop);
-        // The default schema is logged with the BEGIN of every later transaction, which binary log stream clients see.
+        // Leave the schema again: binary log readers would see it as the default schema of every later BEGIN.
         session.run("USE information_schema").await?;
         outcome
     }
@@ -193,7 +193,7 @@ impl AlterTable {
                 Err(_) => continue,
                 Ok(()) => {}
             }
-            // INPLACE may also rebuild the table or build an index, which would stall each replica for the same time.
+            // Reject an INPLACE change that rebuilds the table or builds an index: it would stall each replica as long.
             let builds = index_ids(session, trial)
                 .await?
                 .iter()

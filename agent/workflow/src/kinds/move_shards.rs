@@ -52,7 +52,8 @@ impl MoveKind for MoveShards {
         own.ddl(job.workflow.id, &sql).await
     }
 
-    /// The target's tables that are renamed until the switch. None before the first: no router knows those schemas.
+    /// The target's tables that have hidden names until the switch. Empty before the move's first switch, because no
+    /// router knows the target's schemas yet.
     async fn parked_tables(&self, source: &mut Session, job: &Job) -> Result<Vec<Vec<String>>> {
         let mut tables = Vec::new();
         for schema in job.peer_schemas.iter().filter(|_| job.round() > 0) {

@@ -238,7 +238,8 @@ impl<K: KeySet> Changes<K> {
         Ok(())
     }
 
-    /// Whether a logged statement may change our rows. A view, trigger or function can hide the table, not the schema.
+    /// Whether a logged statement may change rows of the copied tables. Only its schemas are checked, because a view,
+    /// trigger or function can change a table that the statement does not name.
     fn may_change_rows(&self, schemas: &[&[u8]], logged: &Logged<'_>) -> bool {
         let is_ours = |schema: &&[u8]| {
             let schema = self.case.key(&String::from_utf8_lossy(schema));

@@ -73,10 +73,10 @@ fn stored(from: &Column, to: &Column, value: &str) -> Option<String> {
             } else {
                 double
             };
-            // 0.10 has no exact FLOAT, but becomes 0.10 again when it is cast to the scale of the source column.
+            // Cast back to the source column's scale: 0.10 has no exact FLOAT, but becomes 0.10 again by that cast.
             match from.kind {
                 ColumnKind::Float | ColumnKind::Double => stored,
-                // MySQL converts a FLOAT to text with only six significant digits.
+                // Accept at most six significant digits, because MySQL keeps no more when it converts a FLOAT to text.
                 _ if is_text && is_float => format!(
                     "IF(LENGTH(TRIM('0' FROM REPLACE(ABS({rounded}), '.', ''))) <= 6, {rounded}, NULL)"
                 ),

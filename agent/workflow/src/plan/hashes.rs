@@ -18,9 +18,9 @@ fn exact(column: &Column) -> String {
         || matches!(column.kind, ColumnKind::Json | ColumnKind::Geometry);
     match column.kind {
         _ if is_integer(column) => format!("{name} + 0"),
-        // Local time is ambiguous: an hour repeats when daylight saving time ends.
+        // Use the Unix time, because in local time an hour repeats when daylight saving time ends.
         _ if kind == "timestamp" => format!("UNIX_TIMESTAMP({name})"),
-        // MySQL converts a FLOAT to text with only six significant digits.
+        // Cast to DOUBLE, because MySQL converts a FLOAT to text with only six significant digits.
         ColumnKind::Float => format!("CAST({name} AS DOUBLE)"),
         _ if is_long => format!("SHA2({name}, 224)"),
         _ => name,
@@ -54,7 +54,8 @@ fn hashes(pairs: &[[String; 2]]) -> [String; 2] {
 }
 
 impl Flow {
-    /// The column pairs to compare. Skips one generated only in the source if the target keeps its own values.
+    /// The column pairs to compare. With `keeps_extra`, a column that is generated only in the source is skipped,
+    /// because the target keeps its own values for it.
     fn compared(&self) -> impl Iterator<Item = &(Column, Column)> {
         self.copied()
             .iter()
@@ -69,7 +70,7 @@ impl Flow {
 
     /// The columns whose values the copy converts. The opposite flow returns the same ones in the same order.
     fn converted_columns(&self) -> impl Iterator<Item = &(Column, Column)> {
-        // MySQL adds today's date to a TIME, so that conversion cannot be repeated.
+        // Skip conversions from TIME to a date or YEAR: MySQL adds today's date, so a later result would differ.
         let adds_today = |from: &Column, to: &Column| {
             from.kind == ColumnKind::Time && (is_date(to) || to.kind == ColumnKind::Year)
         };

@@ -248,7 +248,7 @@ impl Key {
     pub fn is_among(&self, keys: &[RowKey]) -> String {
         match self.columns.len() {
             1 => format!("{} IN ({})", self.names(), keys.join(",")),
-            // In a list of rows, MySQL compares a number with the text of an ENUM, and finds nothing.
+            // Avoid `(a, b) IN (...)`: there MySQL compares a number with an ENUM's text, and finds nothing.
             _ if self.columns.iter().any(|it| it.encoding == Encoding::Enum) => {
                 let is_key = |key: &RowKey| {
                     let pairs = self.columns.iter().zip(key.split(','));

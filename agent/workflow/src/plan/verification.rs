@@ -83,7 +83,7 @@ pub fn status(
 pub fn duty(status: Verification, workflow: &Workflow, switched: bool) -> Duty {
     let is_recorded = workflow.switched == switched;
     let is_waived = workflow.force && workflow.phase == Phase::Cleaning;
-    // A switch back is urgent, and its own verification compares all rows again.
+    // A request to switch back ends this verification: it is urgent, and its own verification compares all rows.
     let switches_again = is_recorded && workflow.switch_wanted && workflow.phase != Phase::Cleaning;
     match status {
         Verification::Running if is_waived || switches_again => Duty::CloseSnapshot,
@@ -97,7 +97,7 @@ pub fn duty(status: Verification, workflow: &Workflow, switched: bool) -> Duty {
     }
 }
 
-/// A verification cannot be paused, because its snapshot keeps InnoDB from purging.
+/// Turns a paused pace into the normal one: a paused verification's snapshot would keep InnoDB from purging.
 pub fn unpaused(pace: Pace) -> Pace {
     match pace {
         Pace::Paused => Pace::Normal,

@@ -35,7 +35,7 @@ pub struct Queries {
 fn bytes(column: &Column) -> String {
     let name = quoted(&column.name);
     match type_name(column) {
-        // MySQL converts a FLOAT to text with only six significant digits.
+        // Cast to DOUBLE, because MySQL converts a FLOAT to text with only six significant digits.
         "float" | "double" => format!("CAST(CAST({name} AS DOUBLE) AS BINARY)"),
         "bit" | "enum" | "set" => format!("CAST(CAST({name} AS UNSIGNED) AS BINARY)"),
         // Long values are not cast, because CAST returns NULL above max_allowed_packet.

@@ -24,7 +24,7 @@ use crate::{
 };
 
 const FIRST_ROWS: u64 = 100;
-/// The timeout for rows that appear to differ, if none of them is proven equal or different.
+/// How long rows that appear to differ are rechecked while none of them is proven equal or different.
 const PATIENCE: Duration = Duration::from_secs(60);
 const PAUSE: Duration = Duration::from_millis(50);
 
@@ -48,7 +48,7 @@ fn require_patience(since: Instant) -> Result<()> {
 
 impl Comparison<'_, '_> {
     pub async fn run(&mut self) -> Result<()> {
-        // An error may have left a snapshot open.
+        // Roll back first, because an earlier error may have left a snapshot open.
         self.pair.both("ROLLBACK").await?;
         let table = match self.pair.primary.table(self.name).await {
             // The table has been dropped.
@@ -85,7 +85,8 @@ impl Comparison<'_, '_> {
             if to.is_none() || self.found.len() >= NAMED_MAX {
                 return Ok(());
             }
-            // Smaller ranges help with huge rows, but not with a distant or busy server.
+            // Allow tiny ranges only if a read took a second or more: they help with huge rows, but not with a distant
+            // or busy server.
             let rows_min = if took.as_secs() == 0 {
                 1_000.min(2 * rows)
             } else {

@@ -62,7 +62,8 @@ pub(super) fn decide(context: &BackupContext<'_>) -> Option<Commit> {
     })
 }
 
-/// A better tablet to archive the binlog, if the current one is silent, locked out, or needlessly primary or drained.
+/// A better tablet to archive the binary log. There is one if the current archiver is silent or locked out, or if it is
+/// the primary or drained while another tablet is not.
 fn better_archiver<'a>(context: &BackupContext<'a>) -> Option<&'a TabletAlias> {
     let may_connect = |alias| {
         context.state.tablets.contains_key(alias) && !context.set.locked_out.contains(alias)

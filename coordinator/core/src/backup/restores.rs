@@ -37,7 +37,7 @@ pub(crate) fn installing(state: &State, set: &ReplicaSetName) -> Option<String> 
     ))
 }
 
-/// Why a host that missed the restore of its replica set is refused. As a replica, a clone would overwrite its data.
+/// The reason to refuse a host that missed the restore of its replica set: joining would overwrite its data by a clone.
 pub(crate) fn of_older_lineage(state: &State, report: &Report) -> Option<String> {
     let tablet = &report.tablet;
     if retired::is_deleted(state, &tablet.replica_set) {

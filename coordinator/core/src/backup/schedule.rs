@@ -27,7 +27,7 @@ pub(super) fn decide(context: &BackupContext<'_>) -> Option<Commit> {
     let newest = context.backups().filter(|it| it.is_usable()).last();
     let is_due = next_ms(rules, newest.map_or(0, |it| it.asked_ms))
         .is_some_and(|due| newest.is_none() || due <= context.now.unix_ms);
-    // The archive of shards that have just moved here is useless without a backup, so one is due even unscheduled.
+    // If shards have just moved here, a first backup is due even without a schedule: the binlog archive needs one.
     let mut arrived =
         moves::unfinished(context.state).filter(|it| it.0.switched && it.1.is_of_shards());
     let is_due = is_due

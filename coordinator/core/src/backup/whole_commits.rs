@@ -245,7 +245,7 @@ pub fn cuts(logs: &BTreeMap<ReplicaSetName, Log>, start_us: u64) -> BTreeMap<Rep
     let mut traces = traces(logs);
     // Ends only move to earlier positions, so handling the newest commits first needs few passes.
     traces.sort_by_key(|it| std::cmp::Reverse(it.first_us));
-    // A replica set that was down commits its branches long after it has prepared them.
+    // Detect commits whose prepare is not in the log: a replica set that was down commits long after it prepared.
     let is_late = |trace: &Trace<'_>| {
         trace
             .commits
@@ -364,7 +364,7 @@ mod tests {
             ("D1 |", "P1 | C1", ["D1", "P1 C1"]),
             ("| D1", "P1 | C1", ["", ""]),
             ("|", "P1 R1 P2 | R2", ["", "P1 R1"]),
-            // The clocks differ.
+            // The two clocks differ, so one restore ends before the cause of a mark that the other would include.
             ("D1 |", "| P1 C1", ["", ""]),
             ("| D1", "P1 C1 |", ["", ""]),
             // One archive ends early. Leaving one commit out of the restore can force another out too.

@@ -330,7 +330,7 @@ impl Member {
 
     fn propose(&mut self, command: &Command) -> Result<(), WriteError> {
         let bytes = codec::encode_command(command);
-        // A member of an earlier release could not receive or apply such a large command.
+        // Refuse a command that is too large for a member of an earlier release to receive or apply.
         if bytes.len() > PROPOSAL_BYTES_MAX && !command.may_be_large(self.core.state().format) {
             return Err(WriteError::TooLarge);
         }

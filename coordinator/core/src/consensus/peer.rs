@@ -257,7 +257,7 @@ impl Peer {
             message.commit = message.commit.min(self.node.raft.raft_log.last_index());
         }
         if message.get_msg_type() == MessageType::MsgTimeoutNow && !self.may_campaign() {
-            // Ignores the leadership transfer, so the current leader stays.
+            // This member may not start an election now, so it ignores the leadership transfer and the leader stays.
             return Ok(());
         }
         // Errors are ignored: the library also reports harmless drops, such as a message from an unknown member.

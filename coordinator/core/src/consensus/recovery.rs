@@ -22,8 +22,8 @@ use crate::{
     },
 };
 
-/// A restored group's first log index is this many per second since 1970. No group writes that fast, so it exceeds all
-/// earlier indexes, even of another restored group. It stays below 2^53, exact in JSON, for centuries.
+/// A restored group's first log index is this number times the Unix time in seconds. No group writes that fast, so the
+/// index exceeds all earlier ones, even of another restored group. It stays below 2^53, exact in JSON, for centuries.
 const INDEXES_PER_SECOND: u64 = 1 << 20;
 /// How many event and schema change numbers are skipped, as they may have been used since the copy was made.
 const NUMBERS: u64 = 1 << 20;

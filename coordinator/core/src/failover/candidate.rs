@@ -154,7 +154,7 @@ fn is_deposed(situation: &Situation<'_>, previous: &TabletAlias, alias: &TabletA
     alias == previous && situation.phase_age_ms() < OTHERS_FIRST_MS
 }
 
-/// If `best` was just deposed or has wrong rows: another tablet, yet to report in this epoch, to wait for instead.
+/// A tablet to wait for if `best` was just deposed or has wrong rows: one that has yet to report in this epoch.
 pub fn awaited<'a>(
     situation: &Situation<'a>,
     previous: &TabletAlias,
@@ -264,7 +264,8 @@ pub fn unkept(situation: &Situation<'_>, primary: &TabletAlias, report: &Report)
     }
 }
 
-/// The received GTIDs that neither existed when the last writable primary began nor come from it (UUID `reached`).
+/// The received GTIDs that are neither in the start set of the last writable primary nor written by it. `reached` is
+/// that primary's server UUID.
 fn beyond(situation: &Situation<'_>, gtid: &GtidPosition, reached: Option<&str>) -> GtidSet {
     let record = situation.record();
     // Data from before the replica set's first epoch is in no epoch's start set, so nothing counts as discarded.

@@ -63,7 +63,7 @@ fn waiting_ms(situation: &Situation<'_>, primary: &TabletAlias) -> Option<u64> {
     let health = situation.health.get(primary)?;
     let record = situation.record();
     match record.phase {
-        // A new primary makes its first write at once, unless mysqld was restarted, so it has waited all this phase.
+        // Count the whole phase: a new primary makes its first write at once, unless its mysqld was restarted.
         Phase::Establishing => {
             let waits = record.restart_after.is_none() && is_open_for_its_agent(&health.report);
             waits.then(|| situation.phase_age_ms())

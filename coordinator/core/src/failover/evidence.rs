@@ -64,7 +64,7 @@ pub fn death(situation: &Situation<'_>, primary: &TabletAlias) -> Option<Death> 
     {
         return Some(death);
     }
-    // The first primary's first commit waits for ackers that are still connecting, and no client is waiting yet.
+    // Give a set's first primary more time: its first commit waits for ackers to connect, and no client waits yet.
     if situation.is_opening_first() && situation.phase_age_ms() <= EXCUSED_MS {
         return None;
     }
@@ -93,7 +93,7 @@ pub fn death(situation: &Situation<'_>, primary: &TabletAlias) -> Option<Death> 
     let (unheard, mut evidence) = ackers_hear_nothing(situation, primary);
     let besides = match unheard {
         true => "its ackers have lost contact with it",
-        // A switchover was rolled back, but only the silent agent could make the primary writable again.
+        // A rolled-back switchover left the primary read-only, and its silent agent cannot reopen it: treat it as dead.
         false if silent_ms > SILENCE_MS && was_closed(situation, primary) => {
             "it was no longer accepting writes"
         }
@@ -113,7 +113,8 @@ pub fn is_starved(report: Option<&Report>, late_ms: u64) -> bool {
     late_ms <= EXCUSED_MS && report.is_some_and(|report| report.starved)
 }
 
-/// Whether the primary's mysqld is restarting as ordered. It may take long only if no other tablet could take over.
+/// Whether the primary's mysqld is restarting as ordered and within its time limit, which is long only if no other
+/// tablet could take over.
 fn starts_anew(situation: &Situation<'_>, primary: &TabletAlias) -> bool {
     let record = situation.record();
     let report = situation.last_report(primary);

@@ -57,7 +57,7 @@ fn begin(situation: &Situation<'_>, primary: &TabletAlias) -> Verdict {
     if situation.state.format < format::LEAVING || !serves(situation, primary) {
         return Verdict::Wait;
     }
-    // Ackers that a failover stopped get this long to reconnect, and a cancelled removal is not retried at once.
+    // Wait after any change: ackers must reconnect after a failover, and a cancelled removal is not retried at once.
     if situation.phase_age_ms() < LOST_MS {
         return Verdict::Wait;
     }
@@ -265,7 +265,7 @@ fn why(situation: &Situation<'_>, primary: &TabletAlias, acker: &TabletAlias) ->
     if !record.durability.allows(primary, acker) {
         return Some("the durability policy requires acknowledgements from other cells".to_owned());
     }
-    // Each surplus acker is one more answer that a failover needs.
+    // Remove surplus ackers, because each is one more tablet that must answer in a failover.
     let useful = || useful(situation, primary);
     if useful().count() > raising::ackers_wanted(record) && useful().last() == Some(acker) {
         return Some("there are more ackers than the policy needs".to_owned());

@@ -114,7 +114,7 @@ fn first_contact(state: &State, now: Now, tablet: &Tablet) -> Registration {
             tablet.replica_set, tablet.alias
         ));
     }
-    // Two servers with the same server id would each skip the other's transactions as their own.
+    // Refuse a duplicate server id: the two servers would each skip the other's transactions as their own.
     let namesake = state
         .tablets
         .keys()
@@ -179,8 +179,8 @@ pub fn forming_set(name: ReplicaSetName) -> ReplicaSet {
     ReplicaSet::forming(name, durability)
 }
 
-/// Whether a tablet alias is still in use: its registered host reported recently, or may not have reached the new
-/// leader yet while the host that claims the alias has never been in a replica set.
+/// Whether a tablet alias is still in use, because its registered host reported recently. Against a host that has never
+/// been in a replica set, it is also held while the registered host may not have reached a new leader yet.
 fn is_held(health: &Health, now: Now, known: &Tablet, report: &Report) -> bool {
     if report.promised == Epoch::ZERO && health.is_yet_to_come(&known.alias, now) {
         return true;
@@ -258,7 +258,7 @@ fn is_level(
         Some(&replication.source) == endpoint
             && replication.io == ThreadState::On
             && replication.sql == ThreadState::On
-            // A stuck applier looks healthy for a moment after each restart.
+            // Check `stuck` too, because a stuck applier thread looks healthy for a moment after each restart.
             && !replication.stuck
             && replication.error.is_none()
             && replication.lag_ms.is_none_or(|lag| lag <= ACKER_LAG_MS)

@@ -74,7 +74,7 @@ pub async fn open_snapshot(
     };
     if !tables.is_empty() {
         match locker.run(&lock("READ")).await {
-            // New writers overtake a waiting read lock, but not a write lock.
+            // The READ lock timed out, so try a WRITE lock: new writers overtake only a waiting READ lock.
             Err(error) if error.code() == Some(LOCK_WAIT_TIMEOUT) => {
                 locker.run(&lock("WRITE")).await?
             }

@@ -120,7 +120,8 @@ impl Follower {
                 Duty::None => {}
                 Duty::Describe => {
                     run_events(control, event).await?;
-                    // A format description makes the session expect the source's GTIDs; this server assigns its own.
+                    // Reset GTID_NEXT: after a format description event the session expects the source's GTIDs, but
+                    // this server must assign its own.
                     control.session.run("SET GTID_NEXT = 'AUTOMATIC'").await?;
                 }
                 Duty::Confirm(gtid) => self.confirm(&gtid).await?,

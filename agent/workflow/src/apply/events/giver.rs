@@ -20,7 +20,8 @@ use crate::frame::{session::Session, state::state_schema};
 
 /// How many sessions make schemas read-only in parallel. Each schema's statement waits for its own commit.
 const SESSIONS_MAX: usize = 8;
-/// How long the routers get to start holding back statements before a switch. They are told at about the same time.
+/// How long to wait before a switch for routers to start holding back statements. They get their order at about the
+/// same time as this primary.
 const HOLD_TIME: Duration = Duration::from_millis(10);
 /// How long open transactions get to finish before traffic is switched. A switch that may kill them waits less.
 const DRAIN_TIME: Duration = Duration::from_millis(600);

@@ -11,7 +11,8 @@ const PROGRAMS: &str = "SELECT LOWER(routine_type), routine_schema, routine_name
     UNION ALL SELECT 'trigger', trigger_schema, trigger_name, action_statement, sql_mode FROM information_schema.triggers \
     UNION ALL SELECT 'event', event_schema, event_name, event_definition, sql_mode FROM information_schema.events";
 
-/// The lower-case names of the objects in `schema` that a program refers to. Strings count, as they may be prepared.
+/// The lower-case names of the objects in `schema` that a stored program refers to. String literals are searched too,
+/// because the program may run them with PREPARE.
 fn named_in(sql: &[u8], options: &LexOptions, schema: &str, is_string: bool) -> Vec<String> {
     let items = Vec::from_iter(Cursor::new(sql, 0, options));
     let words = Words { sql, items: &items };

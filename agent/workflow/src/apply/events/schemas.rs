@@ -244,7 +244,7 @@ impl Session {
         let overflow =
             format!("SELECT COUNT(*) FROM {digests} WHERE digest IS NULL AND sum_errors > 0");
         if self.number(&overflow).await? > 0 {
-            // The digest table has overflowed, so it no longer shows which statements failed.
+            // The digest table has overflowed and no longer shows which statements fail, so empty it and watch again.
             self.run(&format!("TRUNCATE TABLE {digests}")).await?;
             tokio::time::sleep(std::time::Duration::from_secs(QUIET_SECONDS.into())).await;
         }

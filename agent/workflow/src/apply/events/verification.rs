@@ -142,7 +142,8 @@ async fn read_snapshot(process: &mut Process, job: &Job, control: &mut Control) 
         Some(Ok(false)) => process.verifier = Some(verifier),
         Some(Err(error)) => log_interruption(job.workflow.id, &error),
         None => {
-            // Kill the scans, as one of a large keyless table would block switching back. The sessions may be gone.
+            // Kill both comparison sessions: a long scan of a keyless table would block switching back. Errors are
+            // ignored, because the sessions may be gone.
             let [own, other] = connections.map(|it| format!("KILL {it}"));
             let _ = control.session.run(&own).await;
             let _ = peer.run(&other).await;

@@ -25,7 +25,8 @@ pub async fn clean(
     session.drop_state(places.id).await
 }
 
-/// Drops whole schemas, because the server rewrites DROP TABLE for the binary log and would lose the marker comment.
+/// Drops the unused copies as whole schemas. MySQL rewrites DROP TABLE for the binary log, which would lose the SQL
+/// comment that marks the statement as the workflow's own.
 pub async fn drop_copies(session: &mut Session, places: &Places, switched: bool) -> Result<()> {
     let mut schemas = [places.parked_old(), places.parked_new()].concat();
     if places.is_sharding() && !switched {

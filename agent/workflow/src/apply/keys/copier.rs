@@ -119,7 +119,8 @@ impl Copier {
         Ok(self.changes.seen.contains(&executed))
     }
 
-    /// Transactions of one group commit may enter `gtid_executed` in another order than they have in the log.
+    /// Waits until all transactions read from the binary log are visible. Those of one group commit may enter
+    /// `gtid_executed` in a different order than they have in the log.
     async fn wait_until_visible(&mut self, executed: &GtidSet) -> Result<()> {
         if executed.contains(&self.changes.seen) {
             return Ok(());
@@ -143,7 +144,8 @@ impl Copier {
             .take(&event.ok_or_else(ended)?, &self.plan.flows)
     }
 
-    /// Saves a completed switch and its GTID, which follows the saved binlog position with no row change between.
+    /// Finds the completed switch in the binary log, and saves its GTID in the state table. No row change lies between
+    /// the saved binlog position and the switch.
     pub async fn record_switch(&mut self, switched: bool) -> Result<()> {
         let executed = self.session.executed().await?;
         let gtid = loop {

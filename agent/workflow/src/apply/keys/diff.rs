@@ -8,7 +8,7 @@ use crate::error::{Error, Result};
 use crate::frame::compare::{Cursor, Range, Reading};
 use crate::plan::key::RowKey;
 
-/// A commit becomes visible a moment before it enters `gtid_executed`, so a difference has to be seen several times.
+/// How many times a row must differ before that counts: a commit is visible just before it enters `gtid_executed`.
 const ROUNDS: u32 = 3;
 const ROUND_PAUSE: Duration = Duration::from_millis(50);
 

@@ -107,7 +107,8 @@ impl<K: CopyKind> Engine<'_, K> {
         Ok(())
     }
 
-    /// Called if the workflow's state is missing: fails after a switch. Else the workflow is new or a restore undid it.
+    /// Handles a missing state table: fails if the tables were already switched. Otherwise the workflow is new, or a
+    /// restore has undone it.
     async fn check_unswitched(&self, session: &mut Session, job: &Job, side: Side) -> Result<()> {
         let is_empty = session.tables(&job.places.old_homes[0]).await?.is_empty();
         if side == Side::New || job.workflow.switched && is_empty {
@@ -172,7 +173,7 @@ impl<K: CopyKind> Engine<'_, K> {
             return Ok(false);
         }
         let outcome = if copier.next_flow().is_none() && copier.state.diff > 0 {
-            // After any error the tables may have been renamed already. The next session checks that.
+            // Every error is temporary: the tables may be renamed already, and the next session checks that.
             let outcome = copier.switch(&process.server, self.kind, job.workflow.force);
             outcome.await.map_err(|error| {
                 report.switched = None;
@@ -249,7 +250,8 @@ impl Work {
             return Ok(false);
         }
         if copier.places.is_sharding() && copier.side != Side::New {
-            // The log reader sees only DDL on tables. Views and stored programs would be lost with the old schema.
+            // Stop if views or stored programs have appeared: they would be lost with the old schema, and the binary
+            // log reader notices only DDL on tables.
             let objects = copier
                 .session
                 .stored_objects(&copier.places.old_homes)

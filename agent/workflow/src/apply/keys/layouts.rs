@@ -102,7 +102,8 @@ async fn schemas(session: &mut Session, job: &Job, inventory: &Inventory) -> Res
     }
     problems.extend(session.stored_objects(homes).await?);
     problems.extend(foreign_keys(session, homes).await?);
-    // The shards' definitions must match: one of them is used for all, also to find keys in the binary log.
+    // Report tables whose columns differ between shards: one shard's definition is used to copy them all, and to find
+    // keys in the binary log.
     let sql = format!(
         "SELECT table_name FROM (SELECT table_name, BIT_XOR(CRC32(CONCAT_WS(',', ordinal_position, HEX(column_name), HEX(column_type), \
          HEX(collation_name), HEX(is_nullable)))) AS shape FROM information_schema.columns WHERE table_schema IN ({}) \
@@ -166,7 +167,8 @@ async fn foreign_keys(session: &mut Session, schemas: &[String]) -> Result<Vec<S
         () if number(&leaves) == 1 => Some(format!(
             "foreign key {name} of {table} connects two keyspaces; drop it"
         )),
-        // From 9.6 on MySQL can log cascades, but 9.7.4 stops doing so on a connection that was reset, as pooled ones are.
+        // Cascades are refused in all versions. From 9.6 on MySQL can write them to the binary log, but 9.7.4 stops
+        // doing so on a connection that was reset, as pooled connections are.
         () if number(&cascades) == 1 => Some(format!(
             "foreign key {name} of {table} cascades, and MySQL can leave cascaded changes out of the binary log; \
              remove CASCADE and SET NULL until the workflow is complete"
@@ -264,7 +266,7 @@ pub async fn plan_tables(
         let [forward, back] = inventory.layouts.flows(&table).map_err(Error::Stop)?;
         new_tables.push(table.name);
         new_tables.extend(forward.lookups.iter().map(|it| it.tables[0].table.clone()));
-        // A table that is pinned to a shard outside a split has no rows here.
+        // Skip a table with nothing to copy, which is one pinned to a shard that is not being split.
         if !forward.targets.is_empty() {
             plan.flows.push(forward);
             plan.opposite.push(back);

@@ -11,8 +11,8 @@ use crate::frame::session::{IS_APPLICATION, Session};
 use crate::plan::table::list;
 
 impl Copier {
-    /// Transactions that wait for the table and began before its last change was copied: id, user, and age in seconds.
-    /// Before the first switch, also those that began during the initial copy, which may be dumps.
+    /// Lists the transactions that wait for the altered table and began before its last change was copied: id, user,
+    /// and age in seconds. Before the first switch, also those that began during the initial copy, which may be dumps.
     pub async fn old_snapshots(&self, helper: &mut Session) -> Result<Vec<[String; 3]>> {
         if self.places.is_sharding() {
             return Ok(Vec::new());
@@ -45,7 +45,8 @@ impl Copier {
         let arriving = format!(
             "thread_id IN ({locks} = 'PENDING' AND object_schema IN ({homes})) AND (processlist_db IN ({homes}) OR thread_id IN ({locks} = 'GRANTED'))"
         );
-        // A prepared XA transaction reads no more, but is shown as active until its session begins another, even after XA COMMIT.
+        // Leave out prepared XA transactions: they read nothing more, but MySQL shows them as active, even after XA
+        // COMMIT, until their session begins another transaction.
         let sql = format!(
             "SELECT processlist_id, processlist_user, timer_wait DIV 1000000000000 \
              FROM performance_schema.events_transactions_current JOIN performance_schema.threads USING (thread_id) \

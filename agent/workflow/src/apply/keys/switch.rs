@@ -55,7 +55,8 @@ impl Copier {
             tokio::try_join!(Session::open(server), Verifier::connect(server))?;
         verifier.is_return = !self.state.switch_gtid.is_empty();
         if self.places.is_sharding() {
-            // The log reader sees only DDL on tables. Views and stored programs would stay in the old schemas.
+            // Do not switch if views or stored programs have appeared: they would stay in the old schemas, and the
+            // binary log reader notices only DDL on tables.
             let used = match self.side {
                 Side::New => &self.places.new_homes,
                 _ => &self.places.old_homes,
@@ -140,7 +141,8 @@ impl Copier {
         }
     }
 
-    /// Describes transactions whose snapshots miss changes in the copy; `force` kills them. Exact only under the lock.
+    /// Describes the transactions whose snapshots miss changes in the copy, or kills them if `force` is set. The list
+    /// is exact only while the tables are locked.
     async fn end_old_snapshots(&self, helper: &mut Session, force: bool) -> Result<Option<String>> {
         let open = self.old_snapshots(helper).await?;
         if force {

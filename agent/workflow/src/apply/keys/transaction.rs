@@ -41,7 +41,7 @@ impl<'a> Transaction<'a> {
         transaction.save_position().await?;
         // Deletes all old versions of the rows first: one of them may hold a unique value that another row has now.
         let keys = transaction.remove_changed().await?;
-        // An earlier batch may have had the same row, perhaps under a key that differs only in case.
+        // With several batches, a row may be inserted already, perhaps under a key that differs only in case.
         transaction.insert(&keys, !keys.is_small()).await?;
         Ok(transaction)
     }

@@ -59,7 +59,7 @@ impl Writer<'_> {
             if flow.keeps_extra
                 && let Some(query) = flow.save_extra(&flow.target_key.is_among(&batch))
             {
-                // A row that changes again during the transaction has been saved before, with the same values.
+                // Ignore duplicates: a row that changes twice in this transaction is already saved, unchanged.
                 let keep = "ON DUPLICATE KEY UPDATE `vitrail$k0` = `vitrail$k0`";
                 let sql = format!("INSERT INTO {saved} {query} {keep}");
                 self.session.run(&sql).await?;

@@ -74,7 +74,7 @@ pub(super) fn next(view: &View<'_>) -> MembershipStep {
     if view.records.is_empty() {
         return MembershipStep::Nothing;
     }
-    // An earlier leader began to remove this member. It could not write after that change, so it hands over now.
+    // An earlier leader began to remove this member, now the leader. It cannot write once removed, so it hands over.
     if !group.voters.contains(&view.me) {
         return MembershipStep::HandOver;
     }

@@ -104,7 +104,7 @@ impl Member {
         self.peer.set_electable(true);
     }
 
-    /// Whether to drop incoming Raft messages. On a follower with a stalled disk they pile up; Raft resends them.
+    /// Whether to drop Raft messages, which would pile up on a follower with a stalled disk. Raft resends them.
     pub(super) fn is_deaf(&self, term: u64) -> bool {
         let full = self.in_flight.len() >= WRITES_MAX;
         let knows = term <= self.peer.term() && self.peer.leader_id().is_some();

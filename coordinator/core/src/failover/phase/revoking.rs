@@ -56,7 +56,8 @@ pub fn revoking(situation: &Situation<'_>, previous: &TabletAlias, reason: &Reas
         maximum = other;
     }
     let Some(best) = able.first() else {
-        // No tablet can be promoted: those with the needed GTIDs may have discarded ones too. The old primary may fit.
+        // No tablet can be promoted: those with the needed GTIDs may have discarded transactions too. The former
+        // primary may still have exactly the right ones.
         let mut why_not = format!(
             "no reachable, promotable tablet has exactly the transactions {maximum}: bring back one that has them"
         );
@@ -93,7 +94,7 @@ pub fn revoking(situation: &Situation<'_>, previous: &TabletAlias, reason: &Reas
 }
 
 /// The fallback if no candidate has all received GTIDs: the largest GTID set of a candidate that includes every
-/// acknowledged write. Too few ackers can have any other transaction, even counting the silent ones.
+/// acknowledged write. Any other transaction is on too few ackers, counting silent ones, to be acknowledged.
 fn acknowledged_at_most(situation: &Situation<'_>, previous: &TabletAlias) -> Option<GtidSet> {
     let record = situation.record();
     if restored::is_restored(record, previous) {
@@ -269,7 +270,8 @@ fn discovered(situation: &Situation<'_>, previous: &TabletAlias) -> Result<GtidS
     }
     let maximum = match (durability::maximum(&sets), own) {
         (Ok(maximum), _) => maximum,
-        // Some ackers have discarded GTIDs. The former primary has its epoch's start set and all acknowledged writes.
+        // The ackers' sets diverge, because some include discarded GTIDs. Use the former primary's set instead: it has
+        // everything that its epoch began with, and all acknowledged writes.
         (Err(_), Some(own)) if !is_restored && own.executed.contains(&record.start_gtid) => {
             return Ok(own.executed.clone());
         }

@@ -23,8 +23,8 @@ use crate::failover::{
 };
 use crate::health::ANSWER_AGE_MS;
 
-/// A switchover does not wait for the candidate to apply its last transactions if the primary became read-only within
-/// this time and the lag is no higher. Otherwise it waits, because one may be a long schema change.
+/// A switchover does not wait for the candidate to apply its backlog if both its lag and the time taken to make the
+/// primary read-only are within this limit. Otherwise it waits, because the backlog may hold a long schema change.
 const BRIEF_MS: u64 = 50;
 
 /// How long writes are slowed while the candidate catches up or prepares. After that they are held in any case.
