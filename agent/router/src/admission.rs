@@ -88,8 +88,7 @@ impl<'a> Admission<'a> {
         let checked = checked.or_else(|error| self.check_tables(user, needs, (named, text), error));
         checked.map_err(|error| {
             match error {
-                // For a query, report a table error (1142) as MySQL does, even if the user has no rights in the
-                // database.
+                // For a query, report a table error (1142) as MySQL does, even with no rights in the database.
                 RouterError::DatabaseDenied { user, database }
                     if is_query(&classify(text, &self.state.common.lex).kind) =>
                 {

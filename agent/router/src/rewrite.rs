@@ -79,8 +79,7 @@ impl Rewriter<'_> {
         if diagnostics.is_none() && !analysis.traits.intersects(Traits::IDENTITY) {
             return Ok(None);
         }
-        // In queries on system tables, leave CONNECTION_ID() and USER() to the server: those tables list its own
-        // values.
+        // Leave CONNECTION_ID() and USER() to the server in queries on system tables, which list its own values.
         let is_system = |name: &str| {
             SYSTEM_SCHEMAS
                 .iter()
@@ -152,8 +151,7 @@ impl Rewriter<'_> {
         let own = state.database().map(Database::name);
         let follows = is_query(kind) || matches!(kind, Kind::Show(_) | Kind::Explain { .. });
         if !follows || analysis.first.rest.is_some() {
-            // These statements are not redirected. That suits DDL, but one that touches a redirected table's rows is
-            // refused.
+            // These statements are not redirected. That suits DDL, but refuse any that touch a redirected table's rows.
             let start = analysis.first.span.of(sql).get(..8);
             let touches_rows = analysis.first.rest.is_some()
                 || start.is_some_and(|it| it.eq_ignore_ascii_case(b"truncate"))

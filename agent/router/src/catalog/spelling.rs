@@ -35,8 +35,7 @@ impl StatementCatalog {
 }
 
 impl CatalogCache {
-    /// Records whether table names are case-sensitive. Cached definitions and plans stay: their cache keys remain
-    /// valid.
+    /// Records whether table names are case-sensitive. Cached definitions and plans, and their cache keys, stay valid.
     pub fn learn_name_case(&self, catalog: &mut StatementCatalog, keyspace: &str, case: NameCase) {
         let all = catalog
             .own

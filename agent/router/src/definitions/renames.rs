@@ -42,8 +42,7 @@ impl Inspector<'_> {
             match taken {
                 None if own.is_none() => {}
                 None => {
-                    // Check whether a table already has the new name, because the new vschema entry would apply to it
-                    // too.
+                    // Check whether a table already has the new name: the new vschema entry would apply to it too.
                     let present = self.facts(to).await?;
                     if !present.columns.is_empty() && changes.renames.iter().all(|it| it.0 != *to) {
                         // The new name is taken, so MySQL will refuse the whole RENAME.

@@ -125,8 +125,7 @@ impl<'e, 'a> Sequences<'e, 'a> {
             return Ok(());
         }
         let sequence = &match self.resolve_sequence(sequence).await {
-            // A missing sequence needs no raising: no router takes ids from it, and rows may be loaded before it
-            // exists.
+            // Skip a missing sequence: no router takes ids from it, and rows may be loaded before it exists.
             Err(Failure::Answer(RouterError::OverShards(Refusal::Construct(_)))) => return Ok(()),
             found => found?,
         };

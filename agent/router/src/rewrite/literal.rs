@@ -27,8 +27,7 @@ impl Writer<'_> {
             Value::Decimal(digits) if is_decimal(digits) => digits.clone(),
             // The client controls these bytes, so an invalid decimal is quoted to prevent SQL injection.
             Value::Decimal(text) => self.text(text),
-            // Write invalid UTF-8 as binary: drivers also bind binary data as strings, and a VECTOR column rejects
-            // text.
+            // Write invalid UTF-8 as binary: drivers bind binary data as strings, and a VECTOR column rejects text.
             Value::Text(bytes)
                 if self.charset.starts_with("utf8") && str::from_utf8(bytes).is_err() =>
             {

@@ -168,8 +168,7 @@ impl Session {
         let state = &self.state;
         state.has_capability(Capabilities::MULTI_STATEMENTS)
             && !analysis.uploads
-            // Split the query if the router must see each statement: an atomic commit, for one, needs a separate
-            // COMMIT.
+            // Split if the router must see each statement: an atomic commit, for one, needs a separate COMMIT.
             && (self.catalog_for(analysis).is_some() || self.transaction.may_be_atomic() || watches_one_of(&self.worker, state, sql)
                 || statements(sql, &state.common.lex).any(|it| it.kind == Kind::Xa))
     }

@@ -63,8 +63,7 @@ impl ReadOrder {
                 .passed
                 .union(&passed.closed_at)
                 .union(&passed.opened_at);
-            // Skip the new replica set's log up to the move's switch: it has only copied rows, and may have been
-            // purged.
+            // Skip the new replica set's log before the switch: it has only copied rows, and may have been purged.
             if passed.are_first {
                 *have = have.union(&passed.opened_at);
             }
