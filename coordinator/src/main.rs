@@ -141,7 +141,7 @@ fn run(config: Config) -> anyhow::Result<()> {
     })
 }
 
-/// Keeps [`FORMATS_FILE`] up to date. It ends at the newest format, because formats only rise.
+/// Keeps [`FORMATS_FILE`] up to date. Returns once the newest format is recorded, because formats never decrease.
 async fn track_format(handle: Handle, data_dir: PathBuf) {
     let (mut recorded, mut has_warned) = (0, false);
     while recorded < format::NEWEST {
@@ -166,8 +166,8 @@ async fn track_format(handle: Handle, data_dir: PathBuf) {
     }
 }
 
-/// Never lowers the number: after a start, the state has its snapshot's format until the log is
-/// replayed.
+/// Writes the topology's format number to [`FORMATS_FILE`], but never lowers it: after a start, the state has its
+/// snapshot's older format until the log is replayed.
 fn record_format(data_dir: &Path, format: u32) -> io::Result<()> {
     let path = data_dir.join(FORMATS_FILE);
     let text = fs::read_to_string(&path).unwrap_or_default();
@@ -183,8 +183,8 @@ fn record_format(data_dir: &Path, format: u32) -> io::Result<()> {
     File::open(data_dir)?.sync_all()
 }
 
-/// Says that it is ready, then what it is doing and, if systemd asked for it, that its loop still answers. A member that waits for its group, or reads what it has
-/// stored, has no loop yet.
+/// Notifies systemd of readiness and status and, if its watchdog is on, that the main loop still responds. While the
+/// member waits for its group or loads its data, there is no loop to check and the watchdog is always notified.
 async fn tell_systemd(handle: Handle) {
     drop(sd_notify::notify(&[NotifyState::Ready]));
     if env::var_os("NOTIFY_SOCKET").is_none() {

@@ -503,7 +503,7 @@ async fn routers_get_updates_from_every_member_and_resume_at_another() {
             replica_set: "main".to_owned(),
             ..Default::default()
         };
-        // The replica set exists only once the agent's first report is committed.
+        // Retries, because the replica set exists only once the agent's first report is committed.
         eventually_ok("a keyspace", async || {
             admin.create_keyspace(request.clone()).await
         })

@@ -39,7 +39,7 @@ pub struct Admin {
     node: Handle,
     streams: Arc<Streams>,
     routers: Arc<Routers>,
-    /// Serializes drains that require that no other tablet of the set is drained. The log would see no conflict.
+    /// Serializes exclusive drains. They write different tablets' records, so compare-and-set would let both succeed.
     exclusive_drain: tokio::sync::Mutex<()>,
 }
 

@@ -63,7 +63,7 @@ pub async fn follow_revocations(node: Handle, revoked: Revoked) {
 
 pub struct Certificates {
     node: Handle,
-    /// None without TLS.
+    /// This member's current certificate, CAs and revocation list. None without TLS.
     tls: Option<Live>,
     holders: Holders,
     /// Serializes revocations. They write different records, so they would not conflict in the log, and two together

@@ -51,7 +51,7 @@ pub async fn check(
         let mut sets = state
             .shards_in(&name)
             .filter_map(|it| state.replica_sets.get(&it.value.replica_set));
-        // Before a replica set has had a primary, the keyspace has no table.
+        // The check is skipped until all the keyspace's replica sets have had a primary: it has no tables before that.
         let has_servers = sets.all(|it| it.value.primary.is_some() || it.value.epoch.0 > 0);
         (has_servers && (after != vschema || !statements.is_empty())).then(|| DefinitionCheck {
             keyspace: name.to_string(),

@@ -28,7 +28,7 @@ use sql_user::SqlUserRequests;
 
 /// The limit of one router's unanswered requests to other routers.
 const ASKED_MAX: usize = 8;
-/// The limit of one router's requests that the leader handles itself. Each session that waits for a workflow polls it.
+/// The limit of one router's pending requests to the leader. It is high, as each session awaiting a workflow polls.
 const CHANGES_MAX: usize = 256;
 
 #[tonic::async_trait]

@@ -72,7 +72,7 @@ impl Survey {
         }
     }
 
-    /// Polls the hosts unless the last result is fresh. For unauthenticated requests.
+    /// Polls the hosts unless the last poll is younger than `fresh`, so unauthenticated requests cannot flood agents.
     pub async fn ask_hosts_unless_fresh(&self, monitor: &Monitor, fresh: Duration) {
         let mut asked = self.hosts_asked.lock().await;
         if asked.is_none_or(|it| it.elapsed() >= fresh) {
@@ -103,7 +103,7 @@ impl Survey {
             monitor
                 .targets()
                 .note(&told.router, host.facts.as_ref(), asked_ms);
-            // Routers without a tablet are named by their listening address, which many may share.
+            // A router without a tablet is named by its listen address, which may not be unique, so its URL is added.
             let url = host.facts.as_ref().filter(|_| told.router.contains(':'));
             let key = match url {
                 Some(facts) => format!("{} {}", told.router, facts.http_url),

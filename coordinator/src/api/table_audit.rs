@@ -23,7 +23,7 @@ use crate::{
 };
 
 const INTERVAL: Duration = Duration::from_secs(3_600);
-/// The pause before each test of whether an audit is due. It comes first, as a new leader has more urgent work.
+/// The pause before each test of whether an audit is due, even the first one: a new leader has more urgent work.
 const STEP: Duration = Duration::from_secs(60);
 const KEYSPACE_TIME_MAX: Duration = Duration::from_secs(600);
 /// How long `vtctl doctor` waits for a new table audit before it shows the previous result.

@@ -71,7 +71,7 @@ where
         };
         let mut made = propose(node, attempt.clone(), make.clone()).await?;
         if matches!(made.0, Plan::Refuse(_)) {
-            // This member's state may be stale, or it may no longer be the leader.
+            // The refusal may rest on stale state, so the write is planned again from a linearizable read.
             made = propose_confirmed(node, attempt, make.clone()).await?;
         }
         let (outcome, command) = match made {

@@ -9,7 +9,7 @@ use super::{Section, check_path};
 
 /// The settings from `[tls]`, `plaintext` and `[limits]` in the configuration file.
 pub(super) struct Security {
-    /// None without TLS.
+    /// The TLS certificate files. None without TLS.
     pub tls: Option<TlsFiles>,
     pub limits: Limits,
 }

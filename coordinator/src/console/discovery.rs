@@ -1,6 +1,6 @@
-//! Prometheus' service discovery. It is served beside the console, because the list of agents also comes from the leader.
+//! Prometheus' service discovery. It is served beside the console, as both get their data from the leader.
 //!
-//! Prometheus keeps its last list when it gets an error, so a member that does not know the answer gives none.
+//! A member that cannot get the list of targets returns an error, so that Prometheus keeps its last list.
 
 use std::{sync::Arc, time::Duration};
 

@@ -62,7 +62,7 @@ impl Default for FailoverMetrics {
         let metrics = Self {
             decisions: Family::default(),
             steps: Family::default(),
-            // From a millisecond to a quarter of an hour.
+            // The histogram's buckets double, from a millisecond to about nine minutes.
             phase_seconds: Family::new_with_constructor(|| {
                 Histogram::new(exponential_buckets(0.001, 2.0, 20))
             }),

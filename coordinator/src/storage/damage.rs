@@ -231,7 +231,7 @@ fn missing_extended_or_outdated_storage_files_are_harmless_or_make_loading_fail(
             fs::remove_dir_all(data.join(folder)).unwrap();
             copy(&older.join(folder), &data.join(folder));
         });
-        // An older log needs an older snapshot, and an older sled lacks the snapshot that the log refers to.
+        // Loading must fail: with either folder rolled back, sled lacks the snapshot that the log refers to.
         assert!(!loaded, "older {folder}");
         let loaded = life.after(&format!("without {folder}"), |data| {
             fs::remove_dir_all(data.join(folder)).unwrap();

@@ -188,7 +188,7 @@ impl Tree {
 fn sync_files(folder: &Path) -> io::Result<()> {
     for entry in fs::read_dir(folder)? {
         match File::open(entry?.path()) {
-            // sled removes files in the background.
+            // A file that has vanished is skipped, because sled removes files in the background.
             Err(error) if error.kind() == io::ErrorKind::NotFound => {}
             file => file?.sync_all()?,
         }

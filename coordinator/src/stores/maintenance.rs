@@ -79,7 +79,7 @@ impl Stores {
                 (coverage.from_ms, coverage.until_ms, gap);
         }
         for backup in ledger.backups.iter().filter(|it| it.is_usable()) {
-            // A backup made during a failover seems diverged from the archive until the archive extends past it.
+            // A backup made in a failover may seem diverged, so that counts only once the archive extends past it.
             let is_passed = coverage.until_ms > Some(backup.time_ms() + MINUTE_MS);
             let why = if !manifests.iter().any(|it| it.id == backup.id) {
                 "its manifest is missing or damaged"

@@ -186,7 +186,7 @@ impl Ledger {
         })
     }
 
-    /// Plans a restore from a backup that is not damaged or expired, which only the records know, not the store.
+    /// Plans a restore, avoiding backups that are damaged or expired. Only the records know that, not the store.
     async fn plan_with_usable(
         &self,
         store: &Store,

@@ -113,7 +113,8 @@ impl Draft {
             .added
             .iter()
             .fold(target, |all, at| all.union(&gtids[*at]));
-        // An XA transaction already prepared in the backup stays. The agent asks the deciding set how to end it.
+        // An XA PREPARE that is already in the backup cannot be left out. The agent later asks the replica set with the
+        // commit decision whether to commit or roll back.
         let left_out = cut
             .left_out
             .iter()
@@ -245,7 +246,7 @@ impl Search<'_> {
                 self.doubts
                     .insert(format!("the archive of {set} lacks {}", excerpt.missing));
             }
-            // Without atomic commits, the archive may end shortly before the backup, or any time for `Exact`.
+            // How long before the backup the archive may end. No gap is allowed if atomic commits were found.
             let allowed_us = match self.scope {
                 _ if has_marks => 0,
                 Scope::Exact => u64::MAX,

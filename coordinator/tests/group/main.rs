@@ -303,7 +303,7 @@ async fn a_member_far_behind_catches_up_by_snapshot() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_failed_start_leaves_the_data_directory_untouched() {
     let mut group = Group::start(1).await;
-    // Until the member is leader, its directory may not be bound to a cluster.
+    // Waits for the member to lead, because until then its directory may have no cluster id.
     group.leader().await;
     let config = group.configs[&1].clone();
     // The port is taken.

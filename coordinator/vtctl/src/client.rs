@@ -52,7 +52,7 @@ services! { AdminClient, BackupsClient, CertificatesClient, OnCallClient, Record
 /// A client that sends requests to the current leader.
 pub struct Client {
     addresses: Vec<String>,
-    /// None without TLS.
+    /// The client's TLS certificate files. None without TLS.
     tls: Option<TlsFiles>,
     timeout: Duration,
     /// A longer timeout for the answer, for slow calls.

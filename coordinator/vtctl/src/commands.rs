@@ -198,7 +198,7 @@ pub async fn run(command: Command, global: &Global) -> anyhow::Result<()> {
     }
 }
 
-/// What a write answers.
+/// The output of a command that changes the topology: the revision of the change.
 #[derive(Debug, Serialize)]
 struct Written {
     revision: u64,

@@ -29,7 +29,8 @@ pub fn approaching(candidate: &TabletAlias) -> Phase {
     }
 }
 
-/// The first acker that can take over now. One with wrong rows is not chosen while another only has to catch up.
+/// The first acker that can take over now. Ackers whose rows differ from the primary's are skipped if another acker
+/// could take over, even one that must catch up first.
 pub fn best_fit<'a>(situation: &Situation<'a>, primary: &TabletAlias) -> Option<&'a TabletAlias> {
     let ackers = || situation.record().ackers.iter();
     let is_right = |acker: &TabletAlias| !has_differing_rows(situation, acker);

@@ -107,7 +107,7 @@ pub(super) fn look(sight: ClusterView<'_>, set: &ReplicaSet, about: &mut About<'
     shared_account(sight, name, about);
 }
 
-/// Reports agents too old to create user accounts. Like routers, it uses each tablet's last report, however old.
+/// Reports agents too old to create MySQL accounts for users. Even old reports count, as they do for routing.
 fn shared_account(sight: ClusterView<'_>, name: &ReplicaSetName, about: &mut About<'_>) {
     if sight.core.state().users.is_empty() {
         return;

@@ -105,7 +105,8 @@ fn objection_for_drains(
     ))
 }
 
-/// Checks stopping only the agent. mysqld keeps serving, but failovers need the agent, so no tablet may be missing.
+/// The reason against stopping only the agent. mysqld would keep serving, but a failover needs the agent, so the
+/// replica set must be stable and able to do without any tablets that are down.
 fn objection_for_agent(
     sight: ClusterView<'_>,
     set: &ReplicaSet,

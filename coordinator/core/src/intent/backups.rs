@@ -176,7 +176,7 @@ impl<'a> LeaderView<'a> {
         Ok(sets)
     }
 
-    /// A replica set's backup policy, or an initial one for a new store. The lineage is the same in every store.
+    /// A replica set's backup policy, or a new one if the store changes. The new policy keeps the old one's lineage.
     fn policy(
         &self,
         set: &ReplicaSetName,

@@ -15,7 +15,8 @@ use crate::{
     },
 };
 
-/// Extends the command to raise the group's format if needed. `understood` gives a coordinator's newest format.
+/// Adds a raise of the group's log format to the command if it needs one. `understood` maps a coordinator's id to the
+/// newest format that it supports.
 pub fn within_format(
     state: &State,
     health: &Health,
@@ -30,7 +31,7 @@ pub fn within_format(
         return Ok(command);
     }
     if command.changes.iter().any(codec::has_wide_name) {
-        // Agents of the first release do not report their MySQL version.
+        // Agents of the first release cannot read such keyspace names. Only they report no MySQL version.
         let mut tablets = health
             .tablets()
             .filter(|(alias, _)| state.tablets.contains_key(alias));

@@ -114,7 +114,8 @@ fn check_vschemas(state: &State, changes: &[Change]) -> Result<(), Refusal> {
     Ok(())
 }
 
-/// Shards are created and deleted only with their keyspace, as no rows would move. They must cover each id once.
+/// Refuses to move a shard, or to create or delete one without its keyspace, because no rows would move with it.
+/// A keyspace's shards must also cover each keyspace id exactly once.
 fn check_shards(state: &State, changes: &[Change]) -> Result<(), Refusal> {
     let of = |change: &Change| match &change.key {
         RecordKey::Shard(keyspace, _) => Some(keyspace.clone()),

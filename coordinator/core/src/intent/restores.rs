@@ -62,7 +62,8 @@ impl Planned {
         let point = |set: &ReplicaSetName| self.points.get(set).map(|it| &it.gtid);
         let all = history::switches(state, keyspace);
         let later = history::later(all, |it| point(it.set).is_some_and(|gtids| it.is_in(gtids)));
-        // After a move, the old replica set drops its copy at a time that only the new replica set's log shows.
+        // After a move, the old replica set drops its copy at a time that only the new replica set's log shows. So a
+        // restore point after the switch on the old set alone does not tell whether that set still had the rows.
         let is_unclear = |it: &Switched<'_>| {
             let moved = it.workflow.as_move().filter(|it| it.is_of_shards());
             let old = moved.and_then(|moved| point(moved.sides(it.switch.forward).1));
@@ -196,7 +197,7 @@ impl<'a> LeaderView<'a> {
         sets.iter().map(check).collect()
     }
 
-    /// The new keyspace must not exist, unless the last restore into it has failed.
+    /// Refuses a restore into a keyspace that already exists, unless it retries a failed restore into that keyspace.
     fn check_side(&self, side: &SideCopy) -> Result<(), Refusal> {
         let restores = self.state.restores.values().map(|it| &it.value);
         let into: Vec<&Restore> = restores
@@ -282,8 +283,8 @@ impl<'a> LeaderView<'a> {
         Ok(commit)
     }
 
-    /// Places the new keyspace's shards where the live keyspace had them or, if those hosts are gone, on the replica
-    /// set that has the first of them today.
+    /// Places each shard of the restored keyspace on the replica set that had it at the restore point. If that set is
+    /// gone, its shards go to the set that now holds the start of their first key range.
     fn placed(&self, side: &SideCopy, past: &[Shard]) -> Result<Vec<Shard>, Refusal> {
         let mut placed = past.to_vec();
         for Shard {

@@ -283,7 +283,8 @@ fn changed(
             return Err("has switched: switch back first, or complete it".to_owned());
         }
         Action::Complete | Action::Cancel => {
-            // A primary refuses to drop tables in use, but other replica sets would already have dropped theirs.
+            // Cleanup is refused unless all replica sets are known to agree on the switch. A primary refuses to drop
+            // tables that are in use, but by then the other replica sets would have dropped theirs.
             let is_known = reports.is_some_and(|all| all.iter().all(|it| it.switched.is_some()));
             let is_spread =
                 next.as_move().is_none() && workflow::sets(situation.state, &next).len() > 1;

@@ -179,7 +179,7 @@ pub fn encode_backup(state: &State) -> Vec<u8> {
 /// Encodes a state. Equal states give identical bytes.
 pub fn encode_state(state: &State) -> Vec<u8> {
     let events = state.events.iter().cloned();
-    // Coordinator records can exist before the group has the format that introduces them.
+    // Coordinator records can exist before the group adopts their format; the state is then encoded in that format.
     let version = if state.coordinators.is_empty() {
         state.format
     } else {

@@ -137,7 +137,7 @@ macro_rules! define_state {
                 RecordKind::ALL.iter().flat_map(|kind| self.records_of(*kind))
             }
 
-            /// Calls `visit`, in key order, with each record that blocks the deletion of others, and their keys.
+            /// Calls `visit`, in key order, with each record's key and the keys whose deletion it blocks, if any.
             pub(crate) fn each_hold(&self, mut visit: impl FnMut(RecordKey, Vec<RecordKey>)) {
                 $(for record in self.$table.values() {
                     let holds = record.value.holds(self.format);

@@ -401,7 +401,7 @@ impl Publisher {
         }
         for name in std::mem::take(&mut self.sets) {
             let urgency = self.find_set(sources, &last, &name, Urgency::Now, &mut delta);
-            // Catching up triggers no update, so a set whose replicas still lack moved rows is checked again next time.
+            // A set whose replicas lack moved rows is checked again next time, as no event says when they catch up.
             if !arrivals::incomplete(sources, &name).is_empty() {
                 self.sets.insert(name.clone());
             }
@@ -559,8 +559,7 @@ impl Publisher {
     }
 }
 
-/// # Panics
-/// Never: the delta was made from this snapshot.
+/// Applies a routing delta to the last snapshot. It cannot panic, because the delta was computed from that snapshot.
 fn applied(last: &RoutingSnapshot, delta: &RoutingDelta) -> RoutingSnapshot {
     match last.apply(delta) {
         Ok(snapshot) => snapshot,

@@ -189,7 +189,8 @@ fn a_failover_reads_the_old_primarys_gtids_if_only_a_diverged_replica_has_the_la
     }
 }
 
-/// The new primary never opened, as its ackers lacked the GTIDs it was promoted with. It has those plus one own write.
+/// The new primary never accepted writes, because its ackers lacked the GTIDs that it was promoted with. It has those
+/// GTIDs plus one write of its own.
 #[test]
 fn a_fenced_primary_with_its_promotion_gtids_and_one_more_write_is_promoted_again() {
     let mut stage = Stage::stable(1);
@@ -388,7 +389,7 @@ fn a_readable_former_primary_unblocks_a_failover_between_diverged_replicas() {
     assert_eq!(stage.set(0).start_gtid, gtids("A:1-12"));
 }
 
-/// This happens in a switchover: the ackers lag, and the former primary, which is no acker, has all transactions.
+/// As can happen in a switchover, the ackers lag and only the former primary, which is no acker, has all transactions.
 #[test]
 fn an_async_replica_is_promoted_if_no_semi_sync_replica_has_the_required_gtids() {
     for (third, primary) in [("A:1-9", None), ("A:1-10", Some(alias(0)))] {

@@ -129,7 +129,7 @@ fn a_replica_whose_applier_is_stuck_is_first_removed_from_the_semi_sync_replicas
     replication.sql = ThreadState::Off;
     replication.applier_error = Some("the row to change is not here".to_owned());
     stage.pass(3 * LOST_MS, &[]);
-    // The agent restarts the applier. The tablet stays an acker until that is known not to help.
+    // The agent first tries restarting the failed applier, so the tablet stays an acker until it is reported as stuck.
     assert_eq!(stage.set(0).leaving, None);
     stage.replication(2).stuck = true;
     stage.pass(400, &[]);
@@ -138,7 +138,7 @@ fn a_replica_whose_applier_is_stuck_is_first_removed_from_the_semi_sync_replicas
     assert!(event.message.contains("is not here"), "{}", event.message);
 }
 
-/// After each restart of its applier, the tablet briefly seems to replicate.
+/// After each restart of its stuck applier, a tablet briefly seems to replicate. That must not make it an acker again.
 #[test]
 fn a_replica_with_a_stuck_applier_does_not_rejoin_semi_sync_until_it_is_cloned() {
     let mut stage = Stage::stable_in(format::NEWEST);
@@ -191,7 +191,7 @@ fn a_replica_with_an_applier_error_is_not_promoted() {
     }
 }
 
-/// A statement that crashes mysqld is retried on the next primary.
+/// Clients may retry a statement that crashes mysqld on each new primary, so operators are told of repeated crashes.
 #[test]
 fn repeated_primary_crashes_are_pointed_out_in_the_audit_log() {
     let mut stage = Stage::stable_in(format::NEWEST);

@@ -6,7 +6,7 @@ use crate::intent;
 #[test]
 fn a_tablet_whose_server_id_collides_with_another_is_refused() {
     let mut stage = Stage::stable(1);
-    // These two aliases have the same checksum.
+    // These two aliases have the same checksum and so the same MySQL server id. The second is refused.
     for (alias, is_refused) in [("lyon-1045693422", false), ("lyon-445900758", true)] {
         let mut report = fresh_report(1);
         report.tablet.alias = alias.parse().unwrap();
@@ -106,7 +106,7 @@ fn a_switchover_either_promotes_the_candidate_or_is_rolled_back() {
     assert_eq!(set.ackers, [alias(1)].into());
 }
 
-/// The last transaction may be a schema change, which takes as long on the candidate as on the primary.
+/// A slow last transaction, such as DDL, takes as long on the candidate as on the primary, so promotion waits for it.
 #[test]
 fn after_a_slow_demotion_or_with_lag_the_candidate_applies_everything_before_promotion() {
     for (held_ms, lag_ms, at_once) in [(0, None, true), (0, Some(300), false), (300, None, false)] {

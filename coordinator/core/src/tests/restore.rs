@@ -255,7 +255,7 @@ fn after_a_restore_the_recorded_primary_can_be_deleted() {
             stage.submit(command.unwrap()).unwrap();
             stage.reports.remove(&gone);
         }
-        // A new tablet replaces them, and the set continues with the data of the remaining tablet.
+        // A new tablet replaces the two deleted ones, and the set continues with the data of the remaining tablet.
         let mut fresh = fresh_report(3);
         fresh.tablet.replica_set = set_name(0);
         stage.reports.insert(3, fresh);

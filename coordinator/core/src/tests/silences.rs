@@ -16,7 +16,7 @@ fn a_silent_primary_is_declared_dead_only_if_most_semi_sync_replicas_cannot_reac
             .unwrap()
             .contains("start the agent")
     );
-    // One of two ackers is not more than half.
+    // Only one of the two ackers has lost the primary. That is no majority, so no failover starts.
     stage.replication(1).heartbeat_age_ms = Some(1_500);
     stage.pass(400, &[0]);
     assert_eq!(stage.set(0).phase, Phase::Stable);

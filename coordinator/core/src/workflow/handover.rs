@@ -54,7 +54,8 @@ pub(super) fn resting_state(workflow: &Workflow) -> Option<WorkflowState> {
     }
 }
 
-/// Both replica sets' records, to be rewritten unchanged so that their agents get a newer generation, shards or not.
+/// The records of a move's source and target replica set. Rewriting them unchanged gives their agents a newer
+/// generation, even if a set holds no shards.
 pub(super) fn both_sets(state: &State, moved: &Move) -> Vec<RecordValue> {
     let sets = [&moved.from, &moved.to].map(|it| state.replica_sets.get(it));
     let sets = sets.into_iter().flatten();

@@ -37,7 +37,7 @@ pub(crate) trait WorkflowKind {
     /// Validates a request to start a workflow against the topology, and fills in the fields derived from it.
     fn accept(&self, state: &State, keyspace: &KeyspaceName) -> Result<Kind, Refusal>;
 
-    /// For a move: adds to the source primary's check result, and chooses copy or clone. `target` is the other's.
+    /// For a move: completes the source primary's check result using the target primary's, and chooses copy or clone.
     fn judge(&self, _: &State, _: &Health, _: &KeyspaceName, _: &mut Checked, _target: &Checked) {}
 
     /// The first record of an accepted workflow, and a replica set that changes in the same commit.

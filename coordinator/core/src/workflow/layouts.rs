@@ -34,7 +34,7 @@ pub struct Switched<'a> {
 }
 
 pub struct Layout<'a> {
-    /// Sorted by key range.
+    /// The keyspace's shards in this layout, sorted by key range.
     pub shards: Vec<Shard>,
     /// The keyspace's vschema at the time of this layout. None if no workflow has replaced it since.
     pub vschema: Option<&'a VschemaParts>,

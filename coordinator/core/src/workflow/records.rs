@@ -85,7 +85,7 @@ pub fn order(state: &State, workflow: &Workflow, set: &ReplicaSetName) -> Workfl
     }
 }
 
-/// Only a stable primary runs workflows, so that they never delay a change of primary.
+/// A tablet's workflow orders. Only a stable set's primary gets any, so workflows never delay a change of primary.
 pub fn orders(state: &State, set: &ReplicaSet, alias: &TabletAlias) -> Option<WorkflowOrders> {
     if set.phase != SetPhase::Stable || set.primary.as_ref() != Some(alias) {
         return None;

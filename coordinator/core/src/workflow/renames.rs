@@ -86,7 +86,8 @@ impl Situation<'_> {
             Some(primary) if set.phase == SetPhase::Stable => {
                 self.health.silent_ms(primary, self.now)
             }
-            // During a failover the switch's age counts, so routers do not keep holding reads that replicas can serve.
+            // In a failover, time counts from the switch's start, so routers stop holding reads that replicas can
+            // serve.
             _ => self.age_ms(),
         };
         let is_silent = sets

@@ -133,7 +133,7 @@ impl<'a> Situation<'a> {
             error: Some(error),
             ..self.in_phase(Phase::Running)
         };
-        // The reason may quote a row, so it stays out of the audit log.
+        // The error may quote a row, so the audit log only names the command that shows it.
         let message = format!("has stopped: see `vtctl workflow show {}`", stopped.name());
         (stopped, EventKind::WorkflowStopped, message)
     }

@@ -186,8 +186,8 @@ fn agreement(
     })
 }
 
-/// Across what a restore must be consistent. None for a tablet, which catches up with its primary. A GTID, statement or
-/// backup is restored exactly. Restoring one replica set to its latest state should lose as little as possible.
+/// The data with which a restore must be consistent. None for a tablet, which catches up with its primary. A restore to
+/// a GTID, statement or backup is `Exact`, and so is that of one replica set to its latest state, to lose the least.
 fn scope(wish: &Wish, aim: &Aim, is_one_of_several: bool) -> Option<Scope> {
     match (&wish.what, aim) {
         (What::Tablet(_), _) => None,

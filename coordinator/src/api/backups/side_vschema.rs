@@ -35,7 +35,7 @@ pub(super) fn of<'a>(
         }
         side.push((name, Value::from(kept).to_string()));
     }
-    // Unqualified table names still resolve to the live tables.
+    // `require_explicit_routing` keeps unqualified table names resolving to the live tables, not the restored ones.
     let besides = json!({"sharded": true, "require_explicit_routing": true, "vindexes": vindexes});
     side.push((BESIDES.to_owned(), besides.to_string()));
     side

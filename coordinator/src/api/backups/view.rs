@@ -47,7 +47,7 @@ pub(super) fn all(
 
 /// The API's view of the backups of one replica set.
 pub fn of_set(context: &BackupContext<'_>, scan: &StoreScan) -> wire::SetBackups {
-    // The store may still hold older copies that are damaged or about to be deleted.
+    // Only usable backups count for the earliest restorable time; the store may also hold damaged or expiring ones.
     let usable = context
         .backups()
         .filter(|it| it.is_usable())

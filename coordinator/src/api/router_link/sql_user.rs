@@ -38,7 +38,7 @@ use crate::api::{
 pub(super) struct SqlUserRequests {
     pub service: AgentServices,
     pub peer: Peer,
-    /// The number of the router's stream.
+    /// The id of this router's stream among the connected routers.
     pub link: u64,
     /// The cached names from the router's users file.
     pub file_users: Mutex<Vec<String>>,

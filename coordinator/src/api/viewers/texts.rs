@@ -165,7 +165,7 @@ pub fn event(event: &AuditEvent) -> AuditEvent {
     let evidence = |(name, value): &(String, String)| {
         let is_shown = match name.as_str() {
             REQUESTED_BY => value.starts_with("operator "),
-            // An operator's reason for dropping a user may name it.
+            // An operator's reason for dropping a user may name that user, so reasons are not always shown.
             "reason" => is_named,
             name => EvidenceName::ALL.iter().any(|it| it.word() == name),
         };
@@ -204,7 +204,7 @@ pub fn statement(sql: &str) -> String {
             TokenKind::Word if names_accounts => {
                 return format!("{shown}{} {HIDDEN}", String::from_utf8_lossy(text));
             }
-            // Where a string with a backslash ends depends on the sql_mode, which is not known here.
+            // The rest is hidden: where a string with a backslash ends depends on the sql_mode, unknown here.
             TokenKind::Text if text.contains(&b'\\') => return shown + HIDDEN,
             TokenKind::Unclear => return shown + HIDDEN,
             TokenKind::Word

@@ -32,8 +32,8 @@ impl Tree {
         for prefix in [KEY_MEMBERS, KEY_HARD_STATE, KEY_START, KEY_SNAPSHOT, ENTRY] {
             for key in self.tree.scan_prefix(prefix).keys() {
                 let key = key?;
-                // Keys are removed by prefix, so no key that must stay may begin with one, such as "start". The
-                // identity's key "member" does not.
+                // Keys are removed by prefix, so no key that must stay may begin with one of these prefixes. The
+                // member's identity, under the key "member", is safe.
                 batch.remove(key);
             }
         }

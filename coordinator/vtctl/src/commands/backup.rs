@@ -25,7 +25,7 @@ mod export;
 mod key;
 mod schedule;
 
-/// Backups and restores of large servers take hours.
+/// How long to wait for a backup or restore. Those of large servers take hours.
 pub(super) const WAIT: Duration = Duration::from_secs(86_400);
 pub(super) const POLL: Duration = Duration::from_millis(300);
 
@@ -247,7 +247,7 @@ async fn create(create: Create, global: &Global) -> anyhow::Result<()> {
     show(&begun.id, !create.no_wait, global).await
 }
 
-/// With `waits`, it fails unless the backup ends verified.
+/// Prints a backup. With `waits`, first waits for the backup to finish, and fails unless it was verified.
 async fn show(id: &str, waits: bool, global: &Global) -> anyhow::Result<()> {
     let is_awaited = |it: &wire::Backup| {
         waits && it.id == id && matches!(it.state(), BackupState::Copying | BackupState::Verifying)

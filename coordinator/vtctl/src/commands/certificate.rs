@@ -85,7 +85,7 @@ pub async fn run(command: Command, global: &Global) -> anyhow::Result<()> {
     }
 }
 
-/// The ID, and the holder if a file names it.
+/// Resolves an ID, file or folder to a certificate's ID and holder. The holder is empty if only an ID was given.
 fn identify(given: &str) -> Result<(String, String), Failure> {
     if let Ok(id) = given.parse::<RevokedId>() {
         return Ok((id.to_string(), String::new()));

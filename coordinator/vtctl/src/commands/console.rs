@@ -15,7 +15,7 @@ use crate::{
     output,
 };
 
-/// A link has to fit into a cookie.
+/// The most bytes of a sign-in link that are read from standard input. A valid link fits into a cookie.
 const LINK_BYTES_MAX: u64 = 8 << 10;
 
 #[derive(Debug, clap::Args)]
@@ -90,7 +90,8 @@ async fn print_link(global: &Global) -> anyhow::Result<()> {
     )
 }
 
-/// The ID, and the holder if a link names it. No error quotes the input, which may be a valid link.
+/// The ID of the link to revoke and, if the link is read from standard input, its holder. Errors never quote the input,
+/// because it may be a valid sign-in link.
 fn identify(id: Option<String>) -> anyhow::Result<(String, String)> {
     let refuse = |what: &str| {
         Failure::new(Kind::Usage, what)

@@ -95,7 +95,7 @@ pub struct Wait {
     no_wait: bool,
 }
 
-/// Who leads after a transfer.
+/// The output of `vtctl coordinator transfer`: the id of the new leader.
 #[derive(Serialize)]
 struct Leads {
     leader_id: u64,

@@ -20,10 +20,10 @@ use crate::{
     },
 };
 
-/// A switchover takes seconds; somebody may have to catch up before.
+/// How long to wait for primaries to leave a host. A switchover takes seconds, but a replica may need to catch up.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(120);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
-/// As for the finding `coordinator-missing`.
+/// A coordinator that is silent for longer counts as down. The finding `coordinator-missing` uses the same limit.
 const SILENT_MS: u64 = 3_000;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -81,7 +81,7 @@ struct Drained {
     revision: u64,
     drained: bool,
     tablets: Vec<String>,
-    /// Those of them that are still primary.
+    /// The host's tablets that are still primary.
     primaries: Vec<String>,
 }
 
@@ -129,7 +129,8 @@ pub async fn run(command: Command, global: &Global) -> anyhow::Result<()> {
     output::print(global.output, &answer, text)
 }
 
-/// Decided here from the list of members, because an upgrade asks this of coordinators that know no parts of hosts yet.
+/// The reason against stopping this host's coordinator. vtctl decides this itself from the member list, because during
+/// an upgrade the coordinators may be too old to support `--what`.
 fn objection_for_coordinator(group: &Group, host: &str) -> Result<Option<String>, Failure> {
     let is_own = |it: &Member| it.address.rsplit_once(':').is_some_and(|it| it.0 == host);
     if !group.members.iter().any(is_own) {
@@ -210,7 +211,7 @@ fn text(answer: &Drained) -> String {
     }
 }
 
-/// The aliases of the tablets of a host, or the one that is named.
+/// The aliases of the tablets on a host. `host` may also be the alias of a single tablet.
 fn on_host(tablets: Vec<Tablet>, host: &str) -> Vec<String> {
     let is_there = |tablet: &Tablet| {
         let address = tablet.mysql.as_deref();
@@ -227,7 +228,7 @@ async fn primaries(client: &mut Client, aliases: &[String]) -> Result<Vec<Tablet
     Ok(tablets)
 }
 
-/// Says who has not handed over yet, and why; nobody is left in the end.
+/// Waits until none of these tablets is primary, showing what is in the way. On success the returned list is empty.
 async fn wait_until_moved(
     client: &mut Client,
     global: &Global,

@@ -234,7 +234,7 @@ async fn create(
     Ok((written, text))
 }
 
-/// The replica sets on which a keyspace lies.
+/// The replica sets that hold a keyspace's shards.
 fn homes(keyspace: &Keyspace) -> Vec<String> {
     let homes: BTreeSet<&String> = keyspace.shards.iter().map(|it| &it.replica_set).collect();
     homes.into_iter().cloned().collect()
@@ -274,7 +274,7 @@ async fn wait_for_schema(
     }
 }
 
-/// The primary has heard of the schema; the router shows that it is there.
+/// Waits until the local router serves the keyspace, which shows that the primary has really created the schema.
 async fn wait_for_router(global: &Global, keyspace: &str, limit: Duration) -> anyhow::Result<()> {
     let deadline = Instant::now() + limit;
     let mut progress = Progress::quietly();

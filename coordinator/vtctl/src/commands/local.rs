@@ -41,7 +41,7 @@ pub enum Command {
     Write(write::Arguments),
 }
 
-/// Runs one of them.
+/// Runs a subcommand of `vtctl local`.
 pub async fn run(command: Command, global: &Global) -> anyhow::Result<()> {
     match command {
         Command::Up(arguments) => up::run(arguments, global).await,

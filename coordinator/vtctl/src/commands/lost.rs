@@ -112,7 +112,7 @@ fn name(kept: &LostTransactions) -> String {
     last.unwrap_or_default().to_owned()
 }
 
-/// The one that is meant.
+/// Finds a tablet's saved lost transactions in the named directory or, if none is named, in its only one.
 async fn find(
     client: &mut Client,
     tablet: &str,
@@ -148,7 +148,7 @@ async fn find(
     }
 }
 
-/// Piece by piece, as far as it is wanted.
+/// Fetches saved lost transactions from a tablet's host in chunks, until they end or `limits` is reached.
 async fn read(
     client: &mut Client,
     tablet: String,

@@ -42,7 +42,7 @@ enum Command {
     Show,
 }
 
-/// Runs one of them.
+/// Runs a subcommand of `vtctl pki`.
 pub async fn run(arguments: Arguments, global: &Global) -> anyhow::Result<()> {
     let dir = match (
         named(arguments.pki_dir.as_ref(), "VT_PKI_DIR"),
@@ -64,18 +64,18 @@ pub async fn run(arguments: Arguments, global: &Global) -> anyhow::Result<()> {
 /// A certificate or a CA, as it is shown.
 #[derive(Debug, PartialEq, Eq, Serialize)]
 struct Certificate {
-    /// For `vtctl certificate revoke`.
+    /// The ID that `vtctl certificate revoke` takes.
     id: String,
     name: String,
-    /// A role, or `ca`.
+    /// The holder's role, or `ca` for a CA.
     role: String,
     hosts: Vec<String>,
-    /// UTC, RFC 3339.
+    /// When the certificate expires, in UTC as RFC 3339.
     expires: String,
     days_left: i64,
-    /// Signed by (or being) the CA that signs now.
+    /// Whether this is the CA that signs new certificates, or was signed by that CA.
     current: bool,
-    /// Where its files lie.
+    /// The folder with the certificate's files.
     #[serde(skip_serializing_if = "Option::is_none")]
     folder: Option<PathBuf>,
 }

@@ -46,7 +46,7 @@ pub struct Top {
     routers: RoutersArguments,
 }
 
-/// What counts as most.
+/// The figure by which statements are ranked.
 #[derive(Clone, Copy, Debug, Default, ValueEnum)]
 enum By {
     /// Total execution time
@@ -63,7 +63,7 @@ enum By {
 struct QueryList {
     queries: Vec<Query>,
     routers: Vec<String>,
-    /// Those that did not answer, and why.
+    /// The routers that did not answer, each with the reason.
     missing: Vec<Missing>,
 }
 

@@ -21,9 +21,9 @@ mod delete;
 mod follow;
 mod old_server;
 
-/// A switchover waits for transactions, catches up, opens: seconds; a refused one is taken back sooner than this.
+/// How long to wait for a switchover. It normally takes seconds, and a failed one is rolled back before this time.
 const SWITCHOVER_TIMEOUT: Duration = Duration::from_secs(120);
-/// Replicas that are to acknowledge have to be level first.
+/// How long to wait for a new durability policy. The replicas that are to acknowledge must catch up first.
 const DURABILITY_TIMEOUT: Duration = Duration::from_secs(120);
 const POLL_INTERVAL: Duration = Duration::from_millis(25);
 
@@ -228,7 +228,7 @@ async fn switchover(
     })
 }
 
-/// What is asked for, and what came of it; a stricter policy that could not be kept is given up by the coordinators.
+/// Requests a durability policy and reports the outcome. The coordinators abandon a stricter one that cannot be met.
 async fn durability(
     client: &mut Client,
     global: &Global,

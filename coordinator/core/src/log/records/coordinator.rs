@@ -74,7 +74,7 @@ impl Record for Coordinator {
         let Some(old) = old else {
             return Ok(());
         };
-        // A member's votes are stored in its data directory, and another directory would not know them.
+        // A coordinator's data directory cannot change, because its Raft votes are stored there and would be lost.
         if !old.directory_id.is_empty() && old.directory_id != new.directory_id {
             return refuse("it lives in another directory for good: add a new coordinator instead");
         }

@@ -13,7 +13,7 @@ impl Record for Workflow {
     const FORMAT: u32 = format::WORKFLOWS;
     const WRITTEN_BY: Option<&'static str> = Some("`vtctl workflow`");
 
-    /// A workflow names no single replica set. Its sets are notified because each update also writes a shard of each.
+    /// Names no replica set. The workflow's sets are notified anyway, as each update also rewrites their shard records.
     fn concerns(&self) -> Concerns<'_> {
         Concerns::NoSet
     }

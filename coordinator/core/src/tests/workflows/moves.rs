@@ -1,4 +1,4 @@
-//! Shards change their replica set in one commit, and only when the new one has every write.
+//! Tests that shards move to another replica set in one commit, and only once that set has every write.
 
 use vt_proto::{
     moves::{Method, Move},

@@ -25,7 +25,8 @@ use crate::workflow::handover;
 use crate::workflow::layouts::{self, Layout, Switched};
 use crate::workflow::situation::{Decision, LAG_MS_MAX, Situation, changed, lacks_room};
 
-/// The time for the old primary to report all transactions that its clones have. If not, a failover discarded some.
+/// How long to wait for the old primary to report all transactions that the cloned tablets have. After that, a failover
+/// is assumed to have discarded some, and the cloned tablets replicate again.
 const DETACH_MS_MAX: u64 = 5_000;
 
 pub struct MoveShards<'a>(pub &'a Move);

@@ -22,13 +22,13 @@ use crate::{
     progress::Progress,
 };
 
-/// For one statement, or for the next row.
+/// The timeout for the answer to one statement, or for the next row of a result.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(600);
-/// An INSERT ends behind the row that makes it so long.
+/// The target size of an INSERT in the dump. The statement ends with the row that reaches this size.
 const INSERT_BYTES: usize = 1 << 20;
 const ER_PARSE_ERROR: u16 = 1064;
 const ER_NO_SUCH_TABLE: u16 = 1146;
-/// Under these the text is written, and read again. An import recognises an export by the second line.
+/// The session settings for both writing and loading the dump. An import recognises an export by their second line.
 const SESSION: &str = "SET NAMES utf8mb4;\nSET time_zone = '+00:00', sql_mode = 'NO_AUTO_VALUE_ON_ZERO', foreign_key_checks = 0;\n\
     SET sql_mode = 'NO_AUTO_VALUE_ON_ZERO,ALLOW_INVALID_DATES';\n";
 
@@ -66,7 +66,7 @@ pub struct Arguments {
 struct Exported {
     tables: u64,
     rows: u64,
-    /// Views, routines, triggers and events.
+    /// The number of exported views, routines, triggers and events.
     programs: u64,
 }
 
@@ -152,7 +152,7 @@ impl<W: Write> Export<W> {
         rows.with_context(|| sql.to_owned())
     }
 
-    /// How many programs the keyspace has, and whether a snapshot may have a part of a commit.
+    /// Asks the router for the number of stored programs, and whether the snapshot may hold only part of a transaction.
     async fn facts(&mut self) -> anyhow::Result<(usize, bool)> {
         match self.ask("SHOW VITRAIL EXPORT").await {
             Err(error) if has_code(&error, ER_PARSE_ERROR) => {
@@ -339,14 +339,15 @@ impl<W: Write> Export<W> {
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Form {
     Number,
-    /// What a server prints does not tell all values apart: floats, JSON, and character sets that Unicode does not cover.
+    /// A type that needs a lossless form because MySQL's text output loses detail: floats, JSON, and character sets
+    /// that Unicode does not cover.
     Exact(value::Form),
     Text,
     Bytes,
 }
 
 impl Form {
-    /// `kind` as SHOW COLUMNS spells it.
+    /// Chooses the form for a column. `kind` is its type as SHOW COLUMNS prints it.
     fn of(kind: &str, collation: &str) -> Self {
         let kind = kind.split(['(', ' ']).next().unwrap_or_default();
         let form = value::Form::of_column(kind, collation);
@@ -422,7 +423,8 @@ impl Form {
     }
 }
 
-/// The definitions, each behind those of the views that it names. Where names of columns feign a circle, the first one goes first.
+/// Sorts view definitions so that each follows the views that it mentions. A column named like a view can look like a
+/// cycle; the first remaining view is then taken.
 fn in_order(mut views: Vec<(String, String)>) -> Vec<String> {
     let mut ordered = Vec::new();
     while !views.is_empty() {

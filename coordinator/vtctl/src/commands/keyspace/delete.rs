@@ -89,7 +89,8 @@ pub(super) async fn run(
     })
 }
 
-/// Those of a keyspace that exists; for a deleted one all, because the topology no longer says where it was.
+/// The replica sets on which to drop a keyspace's schemas: its own (`homes`) or, if the keyspace is already deleted,
+/// all, because the topology no longer says where it was.
 async fn sets_to_purge(
     client: &mut Client,
     homes: Option<Vec<String>>,

@@ -219,7 +219,7 @@ fn interrupted(error: anyhow::Error) -> Failure {
     )
 }
 
-/// None for a keyspace that is not there.
+/// The replica sets that hold a keyspace's shards. Empty if the keyspace does not exist.
 async fn homes(client: &mut Client, name: &str) -> Result<Vec<String>, Failure> {
     let keyspaces = super::fetch(client).await?;
     Ok(keyspaces
@@ -271,7 +271,7 @@ impl ImportReport {
         }
     }
 
-    /// An error where something did not come.
+    /// Fails if a problem blocked the import, or if objects were skipped without `--skip-unsupported` (`skips`).
     fn verdict(&self, skips: bool) -> anyhow::Result<()> {
         let has = |severity| self.remarks.iter().any(|it| it.severity == severity);
         let (what, next) = if has(Severity::Obstacle) {

@@ -15,7 +15,7 @@ use crate::{
     },
 };
 
-/// Where MySQL lies, if not where the agent looks.
+/// The environment variable with MySQL's installation directory, for when the agent would not find it.
 const MYSQL_PREFIX_ENV: &str = "VT_MYSQL_PREFIX";
 
 #[derive(Debug, clap::Args)]
@@ -47,7 +47,7 @@ pub struct Arguments {
 }
 
 impl Arguments {
-    /// The flag, else the environment variable. If it is empty, the agent searches for MySQL.
+    /// MySQL's directory from `--mysql-prefix`, or else from the environment. None: the agent searches for MySQL.
     pub fn mysql_prefix(&self) -> std::io::Result<Option<PathBuf>> {
         let prefix = named(self.mysql_prefix.as_ref(), MYSQL_PREFIX_ENV);
         prefix
@@ -57,7 +57,7 @@ impl Arguments {
     }
 }
 
-/// The number after `--coordinators`, which names addresses everywhere else.
+/// Parses `--coordinators` as the number of coordinators to start. All other commands take addresses there.
 pub fn coordinator_count(global: &Global) -> Result<Option<u16>, Failure> {
     let parse = |text: &String| {
         text.parse().map_err(|_| {
@@ -71,7 +71,7 @@ pub fn coordinator_count(global: &Global) -> Result<Option<u16>, Failure> {
     global.coordinators.as_ref().map(parse).transpose()
 }
 
-/// A cluster keeps what it was made with.
+/// Refuses flags that differ from the settings with which the existing cluster was created, as those cannot change.
 pub fn refuse_difference(
     settings: &Settings,
     arguments: &Arguments,
@@ -184,7 +184,7 @@ pub fn grow(cluster: &mut Cluster, replica_sets: Option<u16>) -> anyhow::Result<
     files::write_coordinators(cluster)
 }
 
-/// The ports of what is about to start; those of what runs already are rightly taken.
+/// Fails if a process that is about to start needs a port that is in use. Running processes' ports are not checked.
 pub async fn refuse_taken_ports(cluster: &Cluster) -> anyhow::Result<()> {
     let mut needed = Vec::new();
     for member in cluster.members() {

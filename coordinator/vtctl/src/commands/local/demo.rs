@@ -223,7 +223,7 @@ async fn back_up(demo: &DemoCluster) -> anyhow::Result<()> {
     demo.vtctl(&["backup", "create", "main"]).await.map(drop)
 }
 
-/// Returns the number of rows, which is the same before and after.
+/// Drops a table and restores it from the backup. Returns its number of rows, which is the same before and after.
 async fn drop_and_restore(demo: &DemoCluster) -> anyhow::Result<u64> {
     const DROP: &str = "DROP TABLE corder";
     let order = "INSERT INTO corder (customer_id, sku, price_cents) VALUES (3, 'LEAD-6', 950)";

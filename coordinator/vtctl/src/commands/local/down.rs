@@ -18,9 +18,9 @@ use crate::{
     progress::Progress,
 };
 
-/// The daemons end within seconds when told to.
+/// How long to wait for a coordinator or agent to exit, which takes seconds.
 const DAEMON_TIMEOUT: Duration = Duration::from_secs(15);
-/// The guard gives mysqld a minute for a clean shutdown before it kills; this is a little longer.
+/// How long to wait for mysqld to stop: a little over the minute after which its guard process kills it.
 const GUARD_TIMEOUT: Duration = Duration::from_secs(75);
 
 #[derive(Debug, clap::Args)]
@@ -89,7 +89,7 @@ async fn end_mysqlds(cluster: &Cluster) -> anyhow::Result<()> {
     report(ending).await
 }
 
-/// Waits for all; then the first failure.
+/// Waits for all processes to stop, names those that had to be killed, and returns the first error.
 async fn report(mut ending: JoinSet<anyhow::Result<(String, bool)>>) -> anyhow::Result<()> {
     let mut failure = None;
     while let Some(ended) = ending.join_next().await {

@@ -19,7 +19,7 @@ use crate::{
     writer::{self, Ledger, Writers},
 };
 
-/// Where, for how long, by how many.
+/// The options of `vtctl local write`: the keyspace, the duration and the number of clients.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
 Creates the table acknowledged_write, inserts rows into it, and leaves it there. Exit code 1: an acknowledged write was lost.
@@ -47,7 +47,7 @@ struct WriteSummary {
     refused: u64,
     longest_pause_ms: u128,
     lost: usize,
-    /// The first of them.
+    /// The first error messages that the writers got.
     errors: Vec<String>,
 }
 

@@ -27,7 +27,7 @@ pub(super) fn run(arguments: Arguments, global: &Global, dir: &Path) -> anyhow::
     show(global, &Pki::init(dir, &authority)?)
 }
 
-/// The user's CA, or a new one.
+/// Loads the user's CA from these files, or creates a new CA if none are given.
 pub(super) fn authority(
     certificate: Option<&Path>,
     key: Option<&Path>,

@@ -33,7 +33,7 @@ const READ_PERIOD: Duration = Duration::from_millis(100);
 const RECONNECT_PAUSE: Duration = Duration::from_secs(2);
 const QUEUE_LENGTH: usize = 16;
 
-/// Transaction, statement, and the number of skipped transactions.
+/// The rows that a router returns while recording: transaction, statement, and the number of skipped transactions.
 type Rows = Vec<(Option<u64>, Option<String>, Option<u64>)>;
 
 #[derive(Debug, clap::Args)]
@@ -57,7 +57,7 @@ pub struct Arguments {
 #[derive(Serialize)]
 struct Recorded {
     transactions: u64,
-    /// Transactions with the same statements are of one kind.
+    /// The number of distinct transactions. Those with the same statements count as one.
     kinds: usize,
     skipped: u64,
     /// The routers that failed at some time, each with its last error.
@@ -119,7 +119,7 @@ pub async fn run(arguments: Arguments, global: &Global) -> anyhow::Result<()> {
     })
 }
 
-/// Returns the routers that failed. Fails if all of them do before any has answered.
+/// Records the routers' rows for `duration`, and returns the routers that failed. Fails if all fail before any answers.
 async fn collect(
     mut answers: mpsc::Receiver<(String, anyhow::Result<Rows>)>,
     routers: usize,

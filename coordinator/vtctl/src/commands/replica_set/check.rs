@@ -14,7 +14,7 @@ use crate::{
 };
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
-/// Agents find a new leader within this time.
+/// How long to keep waiting for agents that do not answer: enough for them to find a new leader.
 const SILENCE_MAX: Duration = Duration::from_secs(10);
 
 #[derive(Debug, clap::Args)]
