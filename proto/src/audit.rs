@@ -140,7 +140,8 @@ words! {
 }
 
 words! {
-    /// Names of audit event details that a decision, a metric or `vtctl` reads. Details for people may have any name.
+    /// Names of the audit event details that code reads: a decision, a metric or `vtctl`. Other details may have any
+    /// name.
     EvidenceName {
         Step = "step",
         Trigger = "trigger",

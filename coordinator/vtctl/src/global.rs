@@ -12,9 +12,9 @@ use crate::{
     pki::files_in,
 };
 
-/// Where the addresses of the coordinators may stand.
+/// The environment variable with the coordinators' addresses.
 const COORDINATORS_ENV: &str = "VT_COORDINATORS";
-/// Long enough for an election and a retry.
+/// The default timeout, which is long enough for a leader election and a retry.
 const TIMEOUT_DEFAULT: Duration = Duration::from_secs(30);
 
 /// Flags of every command.
@@ -65,7 +65,7 @@ pub struct Global {
     pub timeout: Option<Duration>,
 }
 
-/// The flag's directory, else the variable's. An empty variable counts as unset.
+/// The directory from a flag, or else from an environment variable. An empty variable counts as unset.
 pub fn named(flag: Option<&PathBuf>, variable: &str) -> Option<PathBuf> {
     flag.cloned().or_else(|| {
         env::var_os(variable)
@@ -75,7 +75,7 @@ pub fn named(flag: Option<&PathBuf>, variable: &str) -> Option<PathBuf> {
 }
 
 impl Global {
-    /// A client of the coordinators that flag, environment or local cluster name.
+    /// Creates a client for the coordinators given by the flag, the environment or the local cluster.
     pub fn client(&self) -> anyhow::Result<Client> {
         let (addresses, tls) = self.reach()?;
         Ok(Client::new(
@@ -85,7 +85,7 @@ impl Global {
         ))
     }
 
-    /// The time limit that was asked for, or the command's own.
+    /// The value of `--timeout`, or else the command's default.
     pub fn timeout_or(&self, default: Duration) -> Duration {
         self.timeout.unwrap_or(default)
     }
@@ -102,7 +102,7 @@ impl Global {
         Ok(state.join("vitrail/local"))
     }
 
-    /// The coordinators' addresses that flag, environment or local cluster name, and how they are spoken to.
+    /// The coordinators' addresses (from the flag, the environment or the local cluster), and the TLS files to use.
     pub fn reach(&self) -> anyhow::Result<(Vec<String>, Option<TlsFiles>)> {
         if let Some(text) = self.given() {
             return Ok((addresses(&text)?, self.tls()?));
@@ -116,7 +116,7 @@ impl Global {
         Ok((cluster.coordinator_addresses(), self.tls()?))
     }
 
-    /// The certificate with which coordinators are asked: the named one, else that of the local cluster; none in plaintext.
+    /// The TLS files from `--tls-dir` or VT_TLS_DIR, or else those of the local cluster. `None` means plaintext.
     pub fn tls(&self) -> anyhow::Result<Option<TlsFiles>> {
         if let Some(dir) = named(self.tls_dir.as_ref(), "VT_TLS_DIR") {
             let files = files_in(&dir);
@@ -133,7 +133,7 @@ impl Global {
         Ok(cluster.and_then(|cluster| cluster.operator_tls()))
     }
 
-    /// A local cluster counts where it is named, also when some of its members are picked out, and where nobody else is.
+    /// Whether to use the local cluster: `--dir` is given (even together with coordinators), or no coordinators are.
     pub fn is_local(&self) -> bool {
         self.dir.is_some() || self.given().is_none()
     }

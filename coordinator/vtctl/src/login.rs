@@ -22,12 +22,12 @@ use crate::{
 
 mod tls;
 
-/// The password, where no file holds it.
+/// The environment variable with the password, for use without an option file.
 const PASSWORD_ENV: &str = "VT_PASSWORD";
-/// To be let in.
+/// The timeout for connecting and logging in to a router.
 pub const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Who logs in.
+/// The flags that give the credentials for a router.
 #[derive(Clone, Debug, clap::Args)]
 pub struct LoginArguments {
     /// The user to log in as [default: the user in the option file]
@@ -40,7 +40,7 @@ pub struct LoginArguments {
     tls: tls::RouterTlsArguments,
 }
 
-/// Who logs in, and where: at the router that is named, else at that of the file.
+/// The credentials and address for a login. The address is `router` if given, or else that in the option file.
 pub fn login(
     arguments: &LoginArguments,
     router: Option<&str>,
@@ -65,7 +65,7 @@ pub fn login(
     Ok(login)
 }
 
-/// The local cluster's password goes to its own routers only.
+/// Whether `address` is a router of the local cluster. That cluster's password is sent to no other router.
 fn is_local_router(address: &str, global: &Global) -> bool {
     let cluster = global
         .local_dir()
@@ -89,7 +89,8 @@ pub fn host_and_port(address: &str) -> Result<(String, u16), Failure> {
     })
 }
 
-/// User and password. `is_elsewhere`: the router is known, so that no local cluster has to name one.
+/// Finds the user and password. With `is_elsewhere` (a router was given that is not the local cluster's), the local
+/// cluster's option file is not used.
 pub fn credentials(
     arguments: &LoginArguments,
     is_elsewhere: bool,
@@ -136,7 +137,7 @@ pub fn of_local_cluster(cluster: &Cluster) -> anyhow::Result<Login> {
     })
 }
 
-/// What a client file says, if it is nobody else's to read.
+/// Reads a MySQL option file. Refuses one that other users can access, because it holds a password.
 fn read_client_file(path: &Path) -> anyhow::Result<Login> {
     let read = || format!("cannot read {}", path.display());
     let mode = fs::metadata(path).with_context(read)?.permissions().mode();
@@ -154,7 +155,7 @@ fn read_client_file(path: &Path) -> anyhow::Result<Login> {
     Ok(Login::parse(&fs::read_to_string(path).with_context(read)?))
 }
 
-/// A session at a router, at a keyspace or at none.
+/// Connects to a router, with `keyspace` as the default database unless it is empty.
 pub async fn connect(login: &Login, keyspace: &str, limit: Duration) -> anyhow::Result<Conn> {
     let options = login.options((!keyspace.is_empty()).then_some(keyspace));
     let address = format!("{}:{}", login.host, login.port);
@@ -183,7 +184,7 @@ pub async fn connect(login: &Login, keyspace: &str, limit: Duration) -> anyhow::
     }
 }
 
-/// A keyspace that is not there is something else than a user who is not let in.
+/// Classifies MySQL's error for a login, so that an unknown keyspace has another exit code than denied access.
 fn refusal_kind(code: u16) -> Kind {
     const ER_BAD_DB_ERROR: u16 = 1049;
     if code == ER_BAD_DB_ERROR {
@@ -192,7 +193,7 @@ fn refusal_kind(code: u16) -> Kind {
     Kind::Refused
 }
 
-/// Whether the local cluster's first router serves a keyspace; true where its credentials are not known here.
+/// Whether the local cluster's first router serves a keyspace. Also true if no local cluster is in use.
 pub async fn local_router_serves(global: &Global, keyspace: &str) -> anyhow::Result<bool> {
     if !global.is_local() {
         return Ok(true);

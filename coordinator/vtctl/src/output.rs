@@ -8,10 +8,10 @@ use comfy_table::{ContentArrangement, Table, presets};
 use serde::Serialize;
 pub use vt_proto::text::{duration_text, or_dash};
 
-/// Narrower terminals are taken for none.
+/// A terminal that reports a smaller width is treated as having no width limit.
 const WIDTH_MIN: u16 = 40;
 
-/// The form of the results.
+/// The output format of a command.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
 pub enum Format {
     #[default]
@@ -44,7 +44,7 @@ pub fn print_text(text: &str) -> anyhow::Result<()> {
     }
 }
 
-/// Prints a line for people to stderr; that nobody reads it must not end what is under way.
+/// Prints a line to stderr. A write error is ignored, so that a closed stderr does not abort the command.
 pub fn note(text: &str) {
     let _ = writeln!(io::stderr(), "{text}");
 }
@@ -60,7 +60,7 @@ pub fn table<const N: usize>(
     )
 }
 
-/// The same where the columns are known only when it is printed.
+/// Formats a table whose number of columns is known only at run time.
 pub fn wide_table(headers: &[String], rows: impl IntoIterator<Item = Vec<String>>) -> String {
     let mut table = Table::new();
     // If the terminal reports an implausibly small width, do not shrink the columns to fit it.
@@ -81,14 +81,14 @@ pub fn wide_table(headers: &[String], rows: impl IntoIterator<Item = Vec<String>
     trim_lines(&table.to_string())
 }
 
-/// Names and values, one a line.
+/// Formats names and values, one pair per line.
 pub fn list(items: &[(&str, String)]) -> String {
     let width = items.iter().map(|(name, _)| name.len()).max().unwrap_or(0);
     let line = |(name, value): &(&str, String)| format!("{name:width$}  {value}");
     items.iter().map(line).collect::<Vec<_>>().join("\n")
 }
 
-/// The text of each, with empty lines between them.
+/// Formats each item with `text`, and joins the results with empty lines.
 pub fn paragraphs<T>(all: &[T], text: impl Fn(&T) -> String) -> String {
     all.iter().map(text).collect::<Vec<_>>().join("\n\n")
 }

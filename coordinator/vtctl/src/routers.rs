@@ -15,12 +15,12 @@ use crate::{
     output,
 };
 
-/// A router answers from its memory.
+/// The timeout for a router's answer. It is short because the router answers from memory.
 pub const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
-/// So many are asked at a time.
+/// How many routers are queried concurrently.
 const AT_A_TIME: usize = 32;
 
-/// Which routers are asked, and as whom.
+/// The flags that select the routers to query, and the user to log in as.
 #[derive(Debug, clap::Args)]
 pub struct RoutersArguments {
     /// A router, as host:port; may be given several times [default: the routers of all tablets]
@@ -30,22 +30,22 @@ pub struct RoutersArguments {
     login: LoginArguments,
 }
 
-/// What they said.
+/// The results of running one statement on several routers.
 #[derive(Debug)]
 pub struct Answers {
-    /// By router, each in its order.
+    /// Each router's address and rows, sorted by address.
     pub rows: Vec<(String, Vec<Row>)>,
     pub missing: Vec<Missing>,
 }
 
-/// One that did not answer, and why.
+/// A router that did not answer, and why.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 pub struct Missing {
     router: String,
     error: String,
 }
 
-/// The credentials, and the routers as host:port.
+/// Finds the credentials, and the addresses (host:port) of the routers to query.
 pub async fn find(
     arguments: &RoutersArguments,
     global: &Global,
@@ -64,7 +64,7 @@ pub async fn find(
     Ok((login, routers))
 }
 
-/// A session at one router, in a keyspace or in none.
+/// Connects to one router, with or without a default keyspace.
 pub async fn connect_to(
     login: Login,
     router: &str,
@@ -80,7 +80,7 @@ pub async fn connect_to(
     connect(&login, keyspace, limit.min(CONNECT_TIMEOUT)).await
 }
 
-/// Asks all of them the same. Fails if none answers; who does not is told to people.
+/// Runs `sql` on all selected routers. Prints a note for each one that does not answer, and fails if none does.
 pub async fn ask_all(
     arguments: &RoutersArguments,
     sql: &'static str,

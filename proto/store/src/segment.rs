@@ -17,7 +17,7 @@ use crate::{
     store::Store,
 };
 
-/// After this many segments an archiver starts a new folder (stream). Low, as a new archiver lists the newest in full.
+/// The most segments in one stream (folder). It is low, because a new archiver lists the newest streams in full.
 const STREAM_SEGMENTS_MAX: u64 = 5000;
 /// The size of the first read of a segment. The head and index of most segments fit, so one request is enough.
 const INDEX_END_USUAL: usize = 32 << 10;

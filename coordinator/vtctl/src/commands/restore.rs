@@ -132,7 +132,7 @@ pub struct How {
 }
 
 impl How {
-    /// None is the latest.
+    /// The point to restore to, from the options. `None` means the latest state.
     fn moment(&self) -> Result<Option<Moment>, Failure> {
         let Some(to) = self.to.as_deref() else {
             let alone = self.backup.as_ref().map(|_| Moment::BackupAlone(true));
@@ -282,7 +282,7 @@ async fn start(
 }
 
 impl RestoreSummary {
-    /// People see the plans before anything begins; JSON has them at the end.
+    /// Prints the plans now for table output, before the restore begins. JSON output includes them at the end.
     fn show(&mut self, plans: &[RestorePlan], global: &Global) -> anyhow::Result<()> {
         let mut plans: Vec<Plan> = plans.iter().cloned().map(Plan::of).collect();
         if global.output == Format::Table {

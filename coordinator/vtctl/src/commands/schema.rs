@@ -30,10 +30,10 @@ use crate::{
 
 mod method;
 
-/// DDL on large tables takes minutes; the change goes on when nobody waits any more.
+/// How long to wait for a schema change. DDL on large tables takes minutes, and continues after this timeout.
 const APPLY_TIMEOUT: Duration = Duration::from_secs(120);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
-/// More than a schema has, and still one log entry.
+/// The input size limit: more than a real schema needs, and small enough for one Raft log entry.
 const INPUT_MIB_MAX: u64 = 1;
 
 #[derive(Debug, Subcommand)]
@@ -84,7 +84,7 @@ enum Strategy {
 
 #[derive(Debug, Default, Serialize)]
 struct Change {
-    /// Of the last schema change; 0 if only workflows ran.
+    /// The id of the last schema change; 0 if only workflows ran.
     id: u64,
     keyspace: String,
     status: &'static str,
@@ -157,14 +157,14 @@ pub async fn run(Command::Apply(arguments): Command, global: &Global) -> anyhow:
     }
 }
 
-/// Runs statements in their order: as one schema change, which each copy of a table divides.
+/// Runs statements in order, as one schema change. A statement that needs a table copy splits the change into parts.
 struct Run<'a> {
     client: Client,
     global: &'a Global,
     arguments: &'a Arguments,
-    /// For the next schema change.
+    /// The statements collected for the next schema change.
     waiting: Vec<String>,
-    /// So many of them are SETs of earlier parts. Each part has a session of its own, so they are repeated.
+    /// How many of `waiting` are SETs from earlier schema changes, repeated because each change has its own session.
     settings: usize,
     change: Change,
 }
@@ -230,7 +230,7 @@ impl Run<'_> {
         Ok(())
     }
 
-    /// Returns whether the waiting statements have not failed.
+    /// Submits the collected statements as one schema change. Returns false if the change failed.
     async fn submit(&mut self) -> anyhow::Result<bool> {
         let request = ApplySchemaRequest {
             keyspace: self.arguments.keyspace.clone(),
@@ -305,7 +305,7 @@ fn is_setting(statement: &str) -> bool {
     )
 }
 
-/// A table that asks for MyISAM gets InnoDB, as at a router.
+/// Replaces MyISAM with InnoDB in a statement, as a router does, and prints a warning.
 fn as_innodb(statement: String) -> String {
     let Some(text) = with_innodb(statement.as_bytes(), &LexOptions::default()) else {
         return statement;
@@ -359,7 +359,7 @@ async fn fetch(client: &mut Client, id: u64) -> Result<Change, Failure> {
     })
 }
 
-/// The contents of a file, or of standard input for `-`; bounded.
+/// Reads a file, or standard input for `-`, up to the default size limit.
 pub fn read_input(file: &str) -> anyhow::Result<String> {
     read_up_to(
         file,
@@ -368,7 +368,7 @@ pub fn read_input(file: &str) -> anyhow::Result<String> {
     )
 }
 
-/// The same with another limit, and with the advice for a larger file.
+/// Reads a file or standard input, up to `mib_max` MiB. `advice` tells the user what to do with a larger input.
 pub fn read_up_to(file: &str, mib_max: u64, advice: &str) -> anyhow::Result<String> {
     let mut text = String::new();
     let read = |reader: &mut dyn io::Read, text: &mut String| {

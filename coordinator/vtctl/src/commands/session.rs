@@ -69,7 +69,7 @@ pub struct KillArguments {
 #[derive(Debug, Serialize)]
 struct SessionList {
     sessions: Vec<Session>,
-    /// How many there were to choose from.
+    /// The number of sessions that match the filters, including those that `--limit` leaves out.
     count: usize,
     /// Routers that did not answer, and why.
     missing: Vec<Missing>,

@@ -129,7 +129,7 @@ async fn list(keyspace: Option<String>, advises: bool, global: &Global) -> anyho
     if !advises {
         return output::print(global.output, &shards, |it| table(it));
     }
-    // The shards of other keyspaces also put load on the replica sets.
+    // Fetch the shards of all keyspaces, because they all put load on the replica sets.
     let all = fetch(String::new()).await?;
     let neighbours = Vec::from_iter(all.shards.into_iter().map(Shard::from));
     let advice = advise(&neighbours, &all.replica_sets, keyspace.as_deref());
@@ -143,7 +143,7 @@ async fn list(keyspace: Option<String>, advises: bool, global: &Global) -> anyho
     })
 }
 
-/// The keyspace and its ranges.
+/// Parses `KEYSPACE/RANGE` arguments into the keyspace and its ranges. All must name the same keyspace.
 fn ranges(words: &[String]) -> Result<(String, Vec<String>), Failure> {
     let parts = words
         .iter()

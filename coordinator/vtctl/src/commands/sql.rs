@@ -19,9 +19,9 @@ mod rows;
 
 use rows::StatementResult;
 
-/// Statements wait for a moving primary; then this is long enough.
+/// The statement timeout is long enough for a statement that the router holds during a change of primary.
 const STATEMENT_TIMEOUT: Duration = Duration::from_secs(120);
-/// What standard input may hold.
+/// The size limit for statements read from standard input.
 const INPUT_BYTES_MAX: u64 = 16 << 20;
 
 #[derive(Debug, clap::Args)]

@@ -60,17 +60,17 @@ pub async fn run(arguments: Arguments, global: &Global) -> anyhow::Result<()> {
     }
 }
 
-/// The findings about a replica set, a tablet or a host, or all.
+/// Fetches the findings (detected problems) about a replica set, a tablet or a host, or about the whole cluster.
 pub async fn fetch(client: &mut Client, about: Option<String>) -> Result<Status, Failure> {
     ask(client, about, false).await
 }
 
-/// The findings that other commands show beside their own answer. None from coordinators of the version before, which have none.
+/// Fetches the findings that other commands add to their output. `None` if the call fails, as on older coordinators.
 pub async fn beside(client: &mut Client, about: Option<String>) -> Option<Vec<Finding>> {
     Some(fetch(client, about).await.ok()?.findings)
 }
 
-/// Gives replica sets their findings.
+/// Fetches the findings (detected problems), and attaches to each replica set those that concern it.
 pub async fn add_findings(client: &mut Client, sets: &mut [ReplicaSet]) {
     let all = beside(client, None).await;
     for set in sets {
@@ -84,7 +84,7 @@ pub async fn add_findings(client: &mut Client, sets: &mut [ReplicaSet]) {
     }
 }
 
-/// With `ask_hosts`, the leader first asks all agents about their hosts.
+/// Fetches the cluster's status. With `ask_hosts`, the leader first refreshes its host facts from all agents.
 pub async fn ask(
     client: &mut Client,
     about: Option<String>,

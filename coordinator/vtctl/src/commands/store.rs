@@ -21,7 +21,7 @@ use crate::{
     progress::Progress,
 };
 
-/// A little longer than the leader waits for a store.
+/// The timeout for adding a store: a little longer than the leader itself waits for the store.
 const ADD_TIMEOUT: Duration = Duration::from_secs(70);
 
 #[derive(Debug, Subcommand)]

@@ -32,15 +32,15 @@ use crate::{
     views::status::worst,
 };
 
-/// All parts together are cut here, before they are compressed.
+/// The size limit for all parts of the bundle together, before compression.
 const BYTES_MAX: usize = 200 << 20;
-/// Each part is cut here.
+/// Each part of the bundle is truncated to this size.
 const PART_BYTES_MAX: usize = 32 << 20;
-/// Replica sets whose last change is told; those with findings come first.
+/// The most replica sets whose last change of primary is included. Those with findings (problems) come first.
 const SETS_MAX: usize = 20;
-/// Tablets whose logs are fetched, in the same order.
+/// The most tablets whose logs are included. Tablets of replica sets with findings come first.
 const TABLETS_MAX: usize = 30;
-/// For one coordinator's own log, and for the journal.
+/// The timeout for fetching one coordinator's log, or the systemd journal.
 const LOG_TIMEOUT: Duration = Duration::from_secs(5);
 const PARTS: [(&str, &str); 8] = [
     ("version.json", "version"),
@@ -68,7 +68,7 @@ enum Source {
     /// The coordinator at this address.
     Coordinator(String),
     Tablet(String),
-    /// A log of the local cluster, which also has the lives before.
+    /// A log file of the local cluster. It also covers earlier runs of the process.
     File(PathBuf),
     Journal,
 }
@@ -197,7 +197,7 @@ async fn write(file: File, parts: &[(String, Source)], global: &Global) -> anyho
     Ok(archive.into_inner()?.finish()?.sync_all()?)
 }
 
-/// The files of a part. A part that is one file gives it no further name.
+/// Fetches the files of one part of the bundle. If the part is a single file, that file's name is empty.
 async fn fetch(source: &Source, global: &Global) -> anyhow::Result<Vec<LogFile>> {
     let (addresses, tls) = global.reach()?;
     let text = match source {
@@ -257,7 +257,7 @@ async fn logs(mut client: Client, tablet: &str) -> anyhow::Result<Vec<LogFile>> 
     Ok(answer.await?.logs)
 }
 
-/// Its output, or else its complaint.
+/// Runs a command, and returns its stdout, or its stderr if stdout is empty.
 async fn said(command: &mut Command) -> std::io::Result<Vec<u8>> {
     let said = command
         .stdin(Stdio::null())

@@ -23,9 +23,9 @@ use crate::{
     },
 };
 
-/// An export has the vschemas of all keyspaces.
+/// The size limit for reading an export. It is large because an export contains the vschemas of all keyspaces.
 const EXPORT_MIB_MAX: u64 = 64;
-/// How long after a broken watch another member is asked to go on.
+/// The pause after a watch stream breaks, before the watch resumes at another coordinator.
 const RESUME_PAUSE: Duration = Duration::from_millis(200);
 
 #[derive(Debug, Subcommand)]
@@ -80,7 +80,7 @@ async fn live(global: &Global) -> Result<Topology, anyhow::Error> {
     Ok(Topology::of(answer))
 }
 
-/// A reader of the file finds the old contents or the new ones, never half of them.
+/// Writes a file atomically, so that a reader finds the old contents or the new ones, never a part.
 fn write_whole(path: &PathBuf, text: &str) -> anyhow::Result<()> {
     let mut beside = path.clone().into_os_string();
     beside.push(".new");
@@ -94,7 +94,7 @@ fn write_whole(path: &PathBuf, text: &str) -> anyhow::Result<()> {
     write().with_context(|| format!("cannot write {}", path.display()))
 }
 
-/// What a check found.
+/// The result of `vtctl topology validate`.
 #[derive(Debug, Serialize)]
 struct Verdict {
     source: String,
@@ -151,11 +151,11 @@ impl Verdict {
     }
 }
 
-/// One line of a watch.
+/// One output line of `vtctl topology watch`.
 #[derive(Debug, Serialize)]
 struct Change {
     revision: u64,
-    /// As it is at first, or that it changed.
+    /// Whether the line shows a record of the initial state, or a later change or deletion.
     what: &'static str,
     key: String,
 }
@@ -176,7 +176,7 @@ async fn watch(kinds: Vec<String>, after: u64, global: &Global) -> anyhow::Resul
     }
 }
 
-/// Prints until the stream breaks; the request says then from where to go on.
+/// Prints updates until the stream breaks. It keeps the last revision in `request`, so that the watch can resume.
 async fn follow(
     client: &mut Client,
     request: &mut WatchRecordsRequest,

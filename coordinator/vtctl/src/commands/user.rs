@@ -143,7 +143,7 @@ fn grant(text: &str) -> Result<(GrantScope, Rights), String> {
     Ok((place, rights))
 }
 
-/// As it travels: empty for none.
+/// Converts a certificate requirement to its form in the admin API, where `none` is an empty string.
 fn certificate(text: &str) -> Result<String, NameError> {
     match text {
         "none" => Ok(String::new()),
@@ -151,7 +151,7 @@ fn certificate(text: &str) -> Result<String, NameError> {
     }
 }
 
-/// Several for the same keyspace are one.
+/// Converts grants to protobuf messages, merging those for the same keyspace or table.
 fn messages(grants: Vec<(GrantScope, Rights)>) -> Vec<Grant> {
     let mut all = std::collections::BTreeMap::<GrantScope, Rights>::new();
     for (place, rights) in grants {
@@ -220,12 +220,12 @@ pub async fn run(command: Command, global: &Global) -> anyhow::Result<()> {
     }
 }
 
-/// A user of the coordinators takes the place of one in a router's file: the operator would lose the way in.
+/// Refuses a name that is in a router's users file: the new user would override that one and lock the operator out.
 async fn refuse_file_user(client: &mut Client, name: &str) -> Result<(), Failure> {
     let router = match super::top::activity(client).await {
         Ok(mut activity) => activity.file_users.remove(name),
         Err(failure) if failure.kind == Kind::Unreachable => return Err(failure),
-        // Coordinators of the previous release cannot ask the routers.
+        // Skip the check: coordinators of the previous release cannot query the routers.
         Err(_) => None,
     };
     let Some(router) = router else {
@@ -303,7 +303,7 @@ async fn change(client: &mut Client, global: &Global, command: Command) -> anyho
     tell(global, &answer, &told)
 }
 
-/// What a change of limits means.
+/// Describes a user's new limits, for the command's output.
 fn limits(connections: Option<u32>, statements: Option<u32>) -> String {
     let connections = connections.map(|limit| match limit {
         0 => "may have any number of connections".to_owned(),

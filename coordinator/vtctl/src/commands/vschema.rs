@@ -123,7 +123,7 @@ pub async fn fetch(client: &mut Client, keyspace: String) -> Result<Vschema, Fai
     answer.await.map(Vschema::from)
 }
 
-/// What a vschema may say besides its tables, in both spellings of Vitess.
+/// The top-level keys that a vschema may have besides `tables`. Vitess accepts both snake_case and camelCase.
 const BESIDES: &[&str] = &[
     "sharded",
     "vindexes",
@@ -135,9 +135,9 @@ const BESIDES: &[&str] = &[
     "multiTenantSpec",
 ];
 
-/// Room for the largest vschema with indentation.
+/// The file size limit, which leaves room for the largest vschema with indentation.
 const FILE_MIB_MAX: u64 = 16;
-/// Of the errors in a file, and of its warnings.
+/// At most this many errors of a vschema file are printed, and as many warnings.
 const NAMED_MAX: usize = 100;
 
 /// The text of a vschema in a file.
@@ -149,7 +149,7 @@ pub(super) fn read_text(file: &str) -> anyhow::Result<String> {
     )
 }
 
-/// The parts of the vschema in a file.
+/// Reads a vschema file, and splits it into one JSON text for each table and one for the keyspace-wide settings.
 pub(super) fn read(file: &str) -> anyhow::Result<HashMap<String, String>> {
     Ok(parse(&read_text(file)?).map_err(|failure| Failure {
         message: format!("{file}: {}", failure.message),
@@ -157,12 +157,12 @@ pub(super) fn read(file: &str) -> anyhow::Result<HashMap<String, String>> {
     })?)
 }
 
-/// The tables, and what stands beside them.
+/// Splits a vschema into one JSON text for each table and one for the keyspace-wide settings.
 fn parse(text: &str) -> Result<HashMap<String, String>, Failure> {
     let refuse = |what: &str| Failure::new(Kind::Usage, what).next(EXAMPLE);
     let exceeded = |limit: limits::Exceeded| Failure::new(Kind::Usage, limit);
     limits::check_depth(text, 0).map_err(exceeded)?;
-    // A rough check before it is parsed, because a tree of JSON values takes many times the memory of its text.
+    // Check the size roughly before parsing, because a tree of JSON values takes many times the memory of its text.
     let bytes = text.bytes().filter(|it| !it.is_ascii_whitespace()).count();
     if bytes > limits::BYTES_MAX + limits::BYTES_MAX / 8 {
         return Err(exceeded(limits::Exceeded::Bytes(bytes)));
@@ -204,7 +204,8 @@ fn parse(text: &str) -> Result<HashMap<String, String>, Failure> {
     Ok(parts)
 }
 
-/// Names each mistake with its line; what is only odd is told. The coordinators judge again, with what they have already.
+/// Validates a vschema: prints warnings, and fails with each error and its line. The coordinators validate it again,
+/// together with the definitions that they already have.
 fn judge(text: &str) -> Result<(), Failure> {
     let findings = match Keyspace::parse(text) {
         Ok(parsed) => parsed.check(),

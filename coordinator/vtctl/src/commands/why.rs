@@ -11,7 +11,7 @@ use crate::{
     views::why::{Why, explain},
 };
 
-/// All that the coordinators keep of one replica set: they keep fewer events than this of everything.
+/// High enough to fetch all events of a replica set: the coordinators keep fewer events than this in total.
 const EVENTS_MAX: u32 = 10_000;
 
 #[derive(Debug, clap::Args)]

@@ -22,11 +22,11 @@ use crate::{
 };
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
-/// Each question is a line in the audit log.
+/// The longest pause between polls of a workflow. Polling is slow because each request adds a line to the audit log.
 const POLL_INTERVAL_MAX: Duration = Duration::from_secs(2);
-/// For a switch that is ready, and for dropping tables.
+/// The timeout for switching a workflow that is ready, and for dropping its tables.
 const STEP_TIMEOUT: Duration = Duration::from_secs(120);
-/// For primaries to check the tables, and routers the statement.
+/// The timeout for calls in which the primaries check the tables, or a router checks the statement.
 pub const CHECK_PATIENCE: Duration = Duration::from_secs(120);
 
 #[derive(Debug, Args)]
@@ -147,7 +147,7 @@ pub async fn run(command: Command, global: &Global) -> anyhow::Result<()> {
     print(global, &workflow)
 }
 
-/// The state, and what can be done next.
+/// Prints a workflow's state, and the operator's next step.
 pub fn print(global: &Global, workflow: &Workflow) -> anyhow::Result<()> {
     output::print(global.output, workflow, |it| {
         let next = it.next_step().map(|next| format!("\nnext: {next}"));
@@ -187,7 +187,7 @@ pub async fn fetch(client: &mut Client, name: &str) -> Result<Workflow, Failure>
     found.ok_or_else(|| Failure::new(Kind::Failed, format!("there is no workflow {name}")))
 }
 
-/// Prints the warnings of the check, and fails with its problems.
+/// Asks the coordinators to check and start a workflow. Prints the check's warnings, and fails on its problems.
 pub async fn start(
     global: &Global,
     request: StartWorkflowRequest,
@@ -210,7 +210,7 @@ pub async fn start(
     .into())
 }
 
-/// Shows progress until the workflow is as wanted. Fails if it stops or ends before, or after `limit`.
+/// Shows progress until `is_done` holds. Fails if the workflow stops or ends before that, or after `limit`.
 pub async fn wait(
     client: &mut Client,
     name: &str,
@@ -290,7 +290,7 @@ async fn switch(
         .into())
 }
 
-/// The workflow once its primaries have reported on a switch. A short verification has ended by then, and may fail this.
+/// Waits until the primaries have reported on a workflow's switch. Fails if a quick verification has failed by then.
 pub async fn settled(client: &mut Client, name: &str) -> Result<Workflow, Failure> {
     let began = Instant::now();
     let is_settled = |it: &Workflow| {
@@ -336,7 +336,7 @@ async fn finish(
     let is_repeated = matches!(before.phase, Phase::Cleaning | Phase::Finished)
         && before.record.switched == (action == Action::Complete);
     if !is_repeated || force && !before.is_finished() {
-        // Waits here for the rows to be verified. The primaries would wait too, but switching back would be over.
+        // Wait here for the verification. The primaries would wait too, but by then switching back is impossible.
         if !force {
             verified(client, global, &id).await?;
         }

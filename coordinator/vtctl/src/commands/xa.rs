@@ -33,7 +33,7 @@ pub enum Command {
     Rollback(Named),
 }
 
-/// Which one.
+/// The arguments that identify one prepared XA transaction.
 #[derive(Debug, Args)]
 pub struct Named {
     /// The replica set
@@ -139,7 +139,7 @@ async fn end(
     })
 }
 
-/// The one that is meant.
+/// Picks the prepared transaction that the arguments name. Fails unless exactly one matches.
 fn only(
     named: &Named,
     tablet: &str,

@@ -166,7 +166,7 @@ impl Authority {
         &self.certificate
     }
 
-    /// Returns PEM-encoded text.
+    /// The CA's private key, as PEM.
     pub fn key(&self) -> String {
         self.key.serialize_pem()
     }

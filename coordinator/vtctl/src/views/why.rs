@@ -90,7 +90,7 @@ pub struct Change {
     /// "first primary", "failover", "switchover" or "restored".
     pub kind: &'static str,
     pub outcome: ChangeOutcome,
-    /// The epoch (number of the primary's term) that the change begins or, if rolled back, was attempted in.
+    /// The epoch (the primary's term) that the change begins. For a rolled-back change, the epoch of the attempt.
     pub epoch: Option<u64>,
     pub from: Option<String>,
     pub to: Option<String>,

@@ -102,7 +102,7 @@ pub struct Named<A: Subcommand> {
     pub action: A,
 }
 
-/// They only say how Vitess copies.
+/// Options that are accepted and ignored, because they only tune how Vitess copies rows.
 #[derive(Debug, Args)]
 pub struct Ignored {
     #[arg(long = "cells", hide = true)]

@@ -30,13 +30,13 @@ use crate::{
 };
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
-/// Each tablet copies the whole server, one after the other.
+/// The timeout is long because the tablets clone the whole source server, one after the other.
 const FOLLOW_TIMEOUT: Duration = Duration::from_secs(24 * 3_600);
-/// The application is stopped meanwhile: whoever waits longer wants to decide anew.
+/// The timeout of `open` is short: the application is stopped meanwhile, so the operator should decide what to do.
 const OPEN_TIMEOUT: Duration = Duration::from_secs(120);
-/// A tablet whose trouble lasts so long will not get over it by itself.
+/// The command stops waiting if a tablet reports an error for this long, as it is unlikely to recover by itself.
 const TROUBLE_TIME_MAX: Duration = Duration::from_secs(30);
-/// MySQL gives one copy at a time, and refuses the other tablets with this error meanwhile.
+/// MySQL serves one CLONE at a time, and refuses the other tablets with this error. It only means that they must wait.
 const OTHER_COPY: &str = "Too many concurrent clone";
 
 #[derive(Debug, clap::Args)]
@@ -116,7 +116,7 @@ pub async fn create(
     output::print(global.output, &set, ReplicaSet::text)
 }
 
-/// What is asked for, if the server and the dump will do.
+/// Builds the `Follow` record from the arguments, after checking that the source server and the dump are usable.
 async fn checked(arguments: &Arguments, set: Option<&ReplicaSet>) -> anyhow::Result<Follow> {
     let usage = |error: anyhow::Error| Failure::new(Kind::Usage, format!("{error:#}"));
     let (host, port) = login::host_and_port(&arguments.follow)?;

@@ -32,7 +32,7 @@ use crate::{
     when,
 };
 
-/// How long the agents of a replica set may take to come.
+/// How long to wait for the agents of a replica set to connect.
 const AGENTS_TIMEOUT: Duration = Duration::from_secs(120);
 const STATUS_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -187,7 +187,7 @@ async fn restore_topology(bytes: &[u8], backup: &Backup, global: &Global) -> any
     Ok(())
 }
 
-/// Asks for a plan until the set's agents have come. None where the set has a primary.
+/// Requests a restore plan, retrying until the replica set's agents have connected. `None` if it has a primary.
 async fn plan_when_ready(
     name: &str,
     target: &RestoreTarget,

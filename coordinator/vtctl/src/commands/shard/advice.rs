@@ -1,4 +1,4 @@
-//! Finds the smallest move that evens the load of the replica sets. Pure.
+//! Finds the smallest move of shards that evens the load of the replica sets. It does no I/O.
 
 use std::collections::BTreeSet;
 

@@ -65,7 +65,7 @@ pub struct Check {
     inputs: Inputs,
 }
 
-/// The size of a pipe is known only when it has been read.
+/// Reads a recording up to its size limit. The read itself is limited too, because a pipe reports no size.
 fn read_bounded(path: &Path) -> anyhow::Result<String> {
     let (file, limit) = (File::open(path)?, Recording::FILE_BYTES_MAX as u64);
     let (size, mut bytes) = (file.metadata()?.len(), Vec::new());

@@ -40,7 +40,7 @@ pub struct Arguments {
     login: LoginArguments,
 }
 
-/// What says where the rows of a keyspace are.
+/// A keyspace's vschema and shard ranges, which together determine the shard of each row.
 #[derive(PartialEq)]
 struct Layout {
     keyspace: String,
@@ -82,7 +82,7 @@ impl Layout {
         let columns = reader
             .rows(&format!("SHOW FULL COLUMNS FROM {}", name(table)))
             .await?;
-        // The primary key comes first.
+        // SHOW INDEX lists the primary key first, so it is preferred as the key that identifies rows.
         let parts = reader
             .texts::<10>(&format!("SHOW INDEX FROM {}", name(table)))
             .await?;

@@ -134,7 +134,7 @@ impl TableReader {
                 columns: parts.iter().map(column).collect(),
             });
         }
-        // The server's row estimate may be far too low just after a load.
+        // Count the rows, up to a limit, because the server's estimate may be far too low just after a bulk load.
         let sql = format!(
             "SELECT COUNT(*) FROM (SELECT 1 FROM {own} LIMIT {}) AS t",
             SCANNED_ROWS_MAX + 1
@@ -145,7 +145,7 @@ impl TableReader {
         };
         self.sample(table, rows).await?;
         if rows > SCANNED_ROWS_MAX {
-            // Only a large table's first rows are sampled. They share a key prefix, so index statistics are better.
+            // A large table's sample has only its first rows, which share a key prefix, so prefer index statistics.
             for part in parts.iter().filter(|it| it[3] == "1") {
                 if let (Some(spread), Ok(values @ 1.0..)) =
                     (table.spreads.get_mut(&column(part)), part[6].parse::<f64>())
