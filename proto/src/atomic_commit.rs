@@ -203,7 +203,7 @@ mod tests {
         let row = |format| [format, "34", "4", data.as_str()].map(Some);
         assert_eq!(Xid::of_row(&row("5657682")), Some(xid.clone()));
         assert_eq!(Xid::of_row(&row("1")), None);
-        let hex = String::from_iter(global.bytes().map(|it| format!("{it:02x}")));
+        let hex = crate::hex(global.as_bytes());
         let logged = format!("X'{hex}',X'72732d31',5657682");
         assert_eq!(Xid::of_logged(logged.as_bytes()), Some(xid));
         assert_eq!(Xid::of_logged(b"X'61',X'',5657682"), None);

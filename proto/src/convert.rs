@@ -12,10 +12,13 @@ mod field;
 mod agent;
 mod backups;
 mod follow;
+mod keys;
 mod routing;
 mod topology;
 mod user;
+mod workflow;
 
+pub use field::Field;
 pub use routing::{UpdateError, read_update};
 pub use user::{grants, password_hashes};
 

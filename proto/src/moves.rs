@@ -3,11 +3,9 @@
 pub use crate::routing::Handover;
 pub use crate::wire::{CloneStage, MoveMethod as Method};
 use crate::{
-    convert::{ConvertError, parse, parse_unless_empty},
     gtid::GtidSet,
     ids::{KeyspaceName, ReplicaSetName},
     keyrange::KeyRange,
-    wire,
 };
 
 pub const PARKED_PREFIX: &str = "_vitrail_parked_";
@@ -67,39 +65,5 @@ impl Move {
             "move {shards} from {} to {}, by {method}",
             self.from, self.to
         )
-    }
-}
-
-impl From<Move> for wire::MoveShards {
-    fn from(it: Move) -> Self {
-        Self {
-            ranges: it.ranges.iter().map(KeyRange::to_string).collect(),
-            from: it.from.to_string(),
-            to: it.to.to_string(),
-            method: it.method.into(),
-            clone_stage: it.clone_stage.into(),
-            clone_gtids: it.clone_gtids.to_string(),
-            to_keyspace: it.to_keyspace.map(|it| it.to_string()).unwrap_or_default(),
-            tables: it.tables,
-        }
-    }
-}
-
-impl TryFrom<wire::MoveShards> for Move {
-    type Error = ConvertError;
-
-    fn try_from(it: wire::MoveShards) -> Result<Self, ConvertError> {
-        let ranges = it.ranges.iter().map(|it| parse("ranges", it));
-        let stage = CloneStage::try_from(it.clone_stage);
-        Ok(Self {
-            ranges: ranges.collect::<Result<_, _>>()?,
-            to: parse("to", &it.to)?,
-            from: parse("from", &it.from)?,
-            method: Method::try_from(it.method).map_err(|it| ConvertError::new("method", it))?,
-            clone_stage: stage.map_err(|it| ConvertError::new("clone_stage", it))?,
-            clone_gtids: parse("clone_gtids", &it.clone_gtids)?,
-            to_keyspace: parse_unless_empty("to_keyspace", &it.to_keyspace)?,
-            tables: it.tables,
-        })
     }
 }

@@ -334,57 +334,6 @@ impl From<Kind> for WireKind {
     }
 }
 
-impl From<Workflow> for wire::Workflow {
-    fn from(it: Workflow) -> Self {
-        Self {
-            id: it.id,
-            keyspace: it.keyspace.to_string(),
-            kind: Some(it.kind.into()),
-            phase: it.phase.into(),
-            switched: it.switched,
-            switch_wanted: it.switch_wanted,
-            force: it.force,
-            order: it.order,
-            error: it.error.unwrap_or_default(),
-            failed_switches: it.failed_switches,
-            switch_failure: it.switch_failure,
-            created_ms: it.created_ms,
-            changed_ms: it.changed_ms,
-            switches: it.switches,
-            diff: it.diff,
-            pace: it.pace.into(),
-            label: it.label,
-        }
-    }
-}
-
-impl TryFrom<wire::Workflow> for Workflow {
-    type Error = ConvertError;
-
-    fn try_from(it: wire::Workflow) -> Result<Self, ConvertError> {
-        let kind = Kind::try_from(it.kind.ok_or_else(|| ConvertError::missing("kind"))?)?;
-        Ok(Self {
-            id: it.id,
-            keyspace: parse("keyspace", &it.keyspace)?,
-            kind,
-            phase: Phase::try_from(it.phase).map_err(|error| ConvertError::new("phase", error))?,
-            switched: it.switched,
-            switch_wanted: it.switch_wanted,
-            force: it.force,
-            order: it.order,
-            error: Some(it.error).filter(|error| !error.is_empty()),
-            failed_switches: it.failed_switches,
-            switch_failure: it.switch_failure,
-            created_ms: it.created_ms,
-            changed_ms: it.changed_ms,
-            switches: it.switches,
-            diff: it.diff,
-            label: it.label,
-            pace: Pace::try_from(it.pace).map_err(|error| ConvertError::new("pace", error))?,
-        })
-    }
-}
-
 /// The kind of a workflow's DDL, as recorded in its leading comment.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Mark {

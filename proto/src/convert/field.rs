@@ -14,7 +14,7 @@ use crate::{
 };
 
 /// A value that is stored in a protobuf field of the type `W`. `name` is that field's name, for errors.
-pub(super) trait Field<W>: Sized {
+pub trait Field<W>: Sized {
     fn into_wire(self) -> W;
     fn from_wire(name: &str, value: W) -> Result<Self, ConvertError>;
 

@@ -9,7 +9,7 @@ use std::{fmt, str::FromStr};
 
 use vt_proto::{
     backups::{Backup, BackupPolicy, Restore, Store},
-    convert::ConvertError,
+    convert::{ConvertError, Field},
     follow::Follow,
     ids::{CellName, KeyspaceName, ReplicaSetName, StoreName, TabletAlias, UserName},
     keyrange::KeyRange,
@@ -82,8 +82,6 @@ pub trait Record: Clone + Into<Self::Wire> + TryFrom<Self::Wire, Error = Convert
     type Key;
     /// The protobuf message for the record.
     type Wire;
-    /// The protobuf message for the record's key.
-    type WireKey;
     /// The name of this kind in messages, such as `replica set`.
     const NOUN: &'static str;
     /// The first version of the log format that has this kind of record.
@@ -98,12 +96,6 @@ pub trait Record: Clone + Into<Self::Wire> + TryFrom<Self::Wire, Error = Convert
 
     /// The replica set that a change of this record affects.
     fn concerns(&self) -> Concerns<'_>;
-
-    /// Converts a key to its protobuf form.
-    fn key_to_wire(key: Self::Key) -> Self::WireKey;
-
-    /// Converts a key from its protobuf form.
-    fn key_from_wire(key: Self::WireKey) -> Result<Self::Key, ConvertError>;
 
     /// Checks that the new value is valid, and that the record may change to it from the old one.
     fn validate(_old: Option<&Self>, _new: &Self) -> Result<(), String> {
@@ -204,9 +196,7 @@ macro_rules! define_records {
             pub fn to_wire(&self) -> wire::RecordKey {
                 use wire::record_key::Key;
                 let key = match self {
-                    $(RecordKey::$kind($($part),+) => {
-                        Key::$kind(<$kind as Record>::key_to_wire(($($part.clone()),+)))
-                    })+
+                    $(RecordKey::$kind($($part),+) => Key::$kind(($($part.clone()),+).into_wire()),)+
                 };
                 wire::RecordKey { key: Some(key) }
             }
@@ -218,7 +208,7 @@ macro_rules! define_records {
                 let key = key.and_then(|key| key.key);
                 Ok(match key.ok_or_else(|| ConvertError::missing("key"))? {
                     $(Key::$kind(key) => {
-                        let ($($part),+) = <$kind as Record>::key_from_wire(key)?;
+                        let ($($part),+): ($($type),+) = Field::from_wire(concat!("key.", $word), key)?;
                         RecordKey::$kind($($part),+)
                     })+
                 })

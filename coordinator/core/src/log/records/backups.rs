@@ -3,7 +3,6 @@
 
 use vt_proto::{
     backups::{Backup, BackupPolicy, Restore, Store},
-    convert::{ConvertError, parse},
     ids::{ReplicaSetName, StoreName},
     wire,
 };
@@ -14,7 +13,6 @@ use crate::log::format;
 impl Record for Store {
     type Key = StoreName;
     type Wire = wire::Store;
-    type WireKey = String;
     const NOUN: &'static str = "store";
     const FORMAT: u32 = format::BACKUPS;
     const WRITTEN_BY: Option<&'static str> = Some("`vtctl store`");
@@ -22,34 +20,17 @@ impl Record for Store {
     fn concerns(&self) -> Concerns<'_> {
         Concerns::NoSet
     }
-
-    fn key_to_wire(key: Self::Key) -> Self::WireKey {
-        key.to_string()
-    }
-
-    fn key_from_wire(key: Self::WireKey) -> Result<Self::Key, ConvertError> {
-        parse("key.store", &key)
-    }
 }
 
 impl Record for BackupPolicy {
     type Key = ReplicaSetName;
     type Wire = wire::BackupPolicy;
-    type WireKey = String;
     const NOUN: &'static str = "backup policy";
     const FORMAT: u32 = format::BACKUPS;
     const WRITTEN_BY: Option<&'static str> = Some("`vtctl backup schedule`");
 
     fn concerns(&self) -> Concerns<'_> {
         Concerns::Set(&self.set)
-    }
-
-    fn key_to_wire(key: Self::Key) -> Self::WireKey {
-        key.to_string()
-    }
-
-    fn key_from_wire(key: Self::WireKey) -> Result<Self::Key, ConvertError> {
-        parse("key.backup_policy", &key)
     }
 }
 
@@ -59,24 +40,12 @@ macro_rules! of_a_set {
         impl Record for $kind {
             type Key = (ReplicaSetName, String);
             type Wire = wire::$kind;
-            type WireKey = wire::SetKey;
             const NOUN: &'static str = $noun;
             const FORMAT: u32 = format::BACKUPS;
             const WRITTEN_BY: Option<&'static str> = Some($command);
 
             fn concerns(&self) -> Concerns<'_> {
                 Concerns::Set(&self.set)
-            }
-
-            fn key_to_wire((set, id): Self::Key) -> Self::WireKey {
-                wire::SetKey {
-                    replica_set: set.to_string(),
-                    id,
-                }
-            }
-
-            fn key_from_wire(key: Self::WireKey) -> Result<Self::Key, ConvertError> {
-                Ok((parse("key.replica_set", &key.replica_set)?, key.id))
             }
         }
     };

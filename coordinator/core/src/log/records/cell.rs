@@ -1,11 +1,6 @@
 //! The record of a cell (a failure zone). It refers to no other record; tablets refer to it.
 
-use vt_proto::{
-    convert::{ConvertError, parse},
-    ids::CellName,
-    topology::Cell,
-    wire,
-};
+use vt_proto::{ids::CellName, topology::Cell, wire};
 
 use super::{Concerns, Record};
 use crate::log::format;
@@ -13,20 +8,11 @@ use crate::log::format;
 impl Record for Cell {
     type Key = CellName;
     type Wire = wire::Cell;
-    type WireKey = String;
     const NOUN: &'static str = "cell";
     const FORMAT: u32 = format::FIRST;
     const IS_HELD: bool = true;
 
     fn concerns(&self) -> Concerns<'_> {
         Concerns::NoSet
-    }
-
-    fn key_to_wire(name: CellName) -> String {
-        name.to_string()
-    }
-
-    fn key_from_wire(name: String) -> Result<CellName, ConvertError> {
-        parse("key.cell", &name)
     }
 }

@@ -4,7 +4,6 @@
 use std::{collections::BTreeMap, num::NonZeroU16};
 
 use vt_proto::{
-    convert::ConvertError,
     topology::{Coordinator, Standing},
     wire,
 };
@@ -43,7 +42,6 @@ pub(crate) fn check_group<'a>(group: impl Iterator<Item = &'a Coordinator>) -> R
 impl Record for Coordinator {
     type Key = u64;
     type Wire = wire::Coordinator;
-    type WireKey = u64;
     const NOUN: &'static str = "coordinator";
     const FORMAT: u32 = format::COORDINATORS;
     const WRITTEN_BY: Option<&'static str> =
@@ -51,14 +49,6 @@ impl Record for Coordinator {
 
     fn concerns(&self) -> Concerns<'_> {
         Concerns::NoSet
-    }
-
-    fn key_to_wire(id: u64) -> u64 {
-        id
-    }
-
-    fn key_from_wire(id: u64) -> Result<u64, ConvertError> {
-        Ok(id)
     }
 
     fn validate(old: Option<&Self>, new: &Self) -> Result<(), String> {

@@ -1,11 +1,6 @@
 //! The record that marks a tablet as drained. The tablet must exist when it is created, but may be deleted later.
 
-use vt_proto::{
-    convert::{ConvertError, parse},
-    ids::TabletAlias,
-    topology::Drain,
-    wire,
-};
+use vt_proto::{ids::TabletAlias, topology::Drain, wire};
 
 use super::{Concerns, Record, RecordKey};
 use crate::log::format;
@@ -13,21 +8,12 @@ use crate::log::format;
 impl Record for Drain {
     type Key = TabletAlias;
     type Wire = wire::Drain;
-    type WireKey = String;
     const NOUN: &'static str = "drain";
     const FORMAT: u32 = format::DRAINS;
     const WRITTEN_BY: Option<&'static str> = Some("`vtctl host drain` and `vtctl host undrain`");
 
     fn concerns(&self) -> Concerns<'_> {
         Concerns::SetOf(&self.alias)
-    }
-
-    fn key_to_wire(alias: TabletAlias) -> String {
-        alias.to_string()
-    }
-
-    fn key_from_wire(alias: String) -> Result<TabletAlias, ConvertError> {
-        parse("key.drain", &alias)
     }
 
     fn needs(&self, created: bool, _format: u32) -> Vec<RecordKey> {

@@ -2,7 +2,6 @@
 //! that set and of the keyspaces that it fills.
 
 use vt_proto::{
-    convert::{ConvertError, parse},
     follow::{Follow, PASSWORD_BYTES_MAX},
     ids::ReplicaSetName,
     wire,
@@ -14,21 +13,12 @@ use crate::log::format;
 impl Record for Follow {
     type Key = ReplicaSetName;
     type Wire = wire::Follow;
-    type WireKey = String;
     const NOUN: &'static str = "followed server";
     const FORMAT: u32 = format::FOLLOWS;
     const WRITTEN_BY: Option<&'static str> = Some("`vtctl replica-set create --follow`");
 
     fn concerns(&self) -> Concerns<'_> {
         Concerns::Set(&self.set)
-    }
-
-    fn key_to_wire(set: ReplicaSetName) -> String {
-        set.to_string()
-    }
-
-    fn key_from_wire(set: String) -> Result<ReplicaSetName, ConvertError> {
-        parse("key.follow", &set)
     }
 
     fn validate(_old: Option<&Self>, new: &Self) -> Result<(), String> {

@@ -1,11 +1,6 @@
 //! The record of a keyspace (a logical database). It refers to no other record; shards and the vschema refer to it.
 
-use vt_proto::{
-    convert::{ConvertError, parse},
-    ids::KeyspaceName,
-    topology::Keyspace,
-    wire,
-};
+use vt_proto::{ids::KeyspaceName, topology::Keyspace, wire};
 
 use super::{Concerns, Record};
 use crate::log::format;
@@ -13,20 +8,11 @@ use crate::log::format;
 impl Record for Keyspace {
     type Key = KeyspaceName;
     type Wire = wire::Keyspace;
-    type WireKey = String;
     const NOUN: &'static str = "keyspace";
     const FORMAT: u32 = format::FIRST;
     const IS_HELD: bool = true;
 
     fn concerns(&self) -> Concerns<'_> {
         Concerns::NoSet
-    }
-
-    fn key_to_wire(name: KeyspaceName) -> String {
-        name.to_string()
-    }
-
-    fn key_from_wire(name: String) -> Result<KeyspaceName, ConvertError> {
-        parse("key.keyspace", &name)
     }
 }

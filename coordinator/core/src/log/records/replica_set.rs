@@ -2,7 +2,6 @@
 //! record; shards and tablets refer to it.
 
 use vt_proto::{
-    convert::{ConvertError, parse},
     ids::ReplicaSetName,
     topology::{HISTORY_EPOCHS_MAX, Phase, ReplicaSet},
     wire,
@@ -14,7 +13,6 @@ use crate::log::format;
 impl Record for ReplicaSet {
     type Key = ReplicaSetName;
     type Wire = wire::ReplicaSet;
-    type WireKey = String;
     const NOUN: &'static str = "replica set";
     const FORMAT: u32 = format::FIRST;
     const WRITTEN_BY: Option<&'static str> =
@@ -24,14 +22,6 @@ impl Record for ReplicaSet {
 
     fn concerns(&self) -> Concerns<'_> {
         Concerns::Set(&self.name)
-    }
-
-    fn key_to_wire(name: ReplicaSetName) -> String {
-        name.to_string()
-    }
-
-    fn key_from_wire(name: String) -> Result<ReplicaSetName, ConvertError> {
-        parse("key.replica_set", &name)
     }
 
     fn validate(old: Option<&Self>, new: &Self) -> Result<(), String> {

@@ -1,7 +1,6 @@
 //! The record of a revoked certificate or console link.
 
 use vt_proto::{
-    convert::{ConvertError, parse},
     revocation::{Revocation, RevokedId},
     wire,
 };
@@ -12,20 +11,11 @@ use crate::log::format;
 impl Record for Revocation {
     type Key = RevokedId;
     type Wire = wire::Revocation;
-    type WireKey = String;
     const NOUN: &'static str = "revocation";
     const FORMAT: u32 = format::REVOCATIONS;
     const WRITTEN_BY: Option<&'static str> = Some("`vtctl certificate`");
 
     fn concerns(&self) -> Concerns<'_> {
         Concerns::NoSet
-    }
-
-    fn key_to_wire(id: RevokedId) -> String {
-        id.to_string()
-    }
-
-    fn key_from_wire(id: String) -> Result<RevokedId, ConvertError> {
-        parse("key.revocation", &id)
     }
 }

@@ -1,7 +1,7 @@
 //! The record of a schema change (DDL for a keyspace). The keyspace must exist when it is created, but may be deleted
 //! later.
 
-use vt_proto::{convert::ConvertError, topology::SchemaChange, wire};
+use vt_proto::{topology::SchemaChange, wire};
 
 use super::{Concerns, Record, RecordKey};
 use crate::log::format;
@@ -9,21 +9,12 @@ use crate::log::format;
 impl Record for SchemaChange {
     type Key = u64;
     type Wire = wire::SchemaChange;
-    type WireKey = u64;
     const NOUN: &'static str = "schema change";
     const FORMAT: u32 = format::FIRST;
     const WRITTEN_BY: Option<&'static str> = Some("`vtctl schema apply`");
 
     fn concerns(&self) -> Concerns<'_> {
         Concerns::NoSet
-    }
-
-    fn key_to_wire(id: u64) -> u64 {
-        id
-    }
-
-    fn key_from_wire(id: u64) -> Result<u64, ConvertError> {
-        Ok(id)
     }
 
     fn needs(&self, created: bool, _format: u32) -> Vec<RecordKey> {

@@ -1,13 +1,7 @@
 //! The record of a shard: a range of keyspace ids and the replica set that stores it. Its keyspace and replica set must
 //! exist as long as it does.
 
-use vt_proto::{
-    convert::{ConvertError, parse},
-    ids::KeyspaceName,
-    keyrange::KeyRange,
-    topology::Shard,
-    wire,
-};
+use vt_proto::{ids::KeyspaceName, keyrange::KeyRange, topology::Shard, wire};
 
 use super::{Concerns, Record, RecordKey};
 use crate::log::format;
@@ -15,26 +9,11 @@ use crate::log::format;
 impl Record for Shard {
     type Key = (KeyspaceName, KeyRange);
     type Wire = wire::Shard;
-    type WireKey = wire::ShardKey;
     const NOUN: &'static str = "shard";
     const FORMAT: u32 = format::FIRST;
 
     fn concerns(&self) -> Concerns<'_> {
         Concerns::Set(&self.replica_set)
-    }
-
-    fn key_to_wire((keyspace, range): Self::Key) -> wire::ShardKey {
-        wire::ShardKey {
-            keyspace: keyspace.to_string(),
-            range: range.to_string(),
-        }
-    }
-
-    fn key_from_wire(key: wire::ShardKey) -> Result<Self::Key, ConvertError> {
-        Ok((
-            parse("key.shard.keyspace", &key.keyspace)?,
-            parse("key.shard.range", &key.range)?,
-        ))
     }
 
     fn needs(&self, _created: bool, _format: u32) -> Vec<RecordKey> {

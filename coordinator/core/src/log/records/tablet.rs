@@ -1,11 +1,6 @@
 //! The record of a tablet: one mysqld with its agent. Its cell and replica set must exist as long as it does.
 
-use vt_proto::{
-    convert::{ConvertError, parse},
-    ids::TabletAlias,
-    topology::Tablet,
-    wire,
-};
+use vt_proto::{ids::TabletAlias, topology::Tablet, wire};
 
 use super::{Concerns, Record, RecordKey};
 use crate::log::format;
@@ -13,21 +8,12 @@ use crate::log::format;
 impl Record for Tablet {
     type Key = TabletAlias;
     type Wire = wire::Tablet;
-    type WireKey = String;
     const NOUN: &'static str = "tablet";
     const FORMAT: u32 = format::FIRST;
     const WRITTEN_BY: Option<&'static str> = Some("the configuration of its agent");
 
     fn concerns(&self) -> Concerns<'_> {
         Concerns::Set(&self.replica_set)
-    }
-
-    fn key_to_wire(alias: TabletAlias) -> String {
-        alias.to_string()
-    }
-
-    fn key_from_wire(alias: String) -> Result<TabletAlias, ConvertError> {
-        parse("key.tablet", &alias)
     }
 
     fn needs(&self, _created: bool, format: u32) -> Vec<RecordKey> {

@@ -2,7 +2,6 @@
 //! name.
 
 use vt_proto::{
-    convert::{ConvertError, parse},
     ids::UserName,
     user::{PasswordHashes, User},
     wire,
@@ -14,7 +13,6 @@ use crate::log::format;
 impl Record for User {
     type Key = UserName;
     type Wire = wire::User;
-    type WireKey = String;
     const NOUN: &'static str = "user";
     const FORMAT: u32 = format::USERS;
     const WRITTEN_BY: Option<&'static str> = Some("`vtctl user`");
@@ -30,14 +28,6 @@ impl Record for User {
             )),
             None => Ok(()),
         }
-    }
-
-    fn key_to_wire(name: UserName) -> String {
-        name.to_string()
-    }
-
-    fn key_from_wire(name: String) -> Result<UserName, ConvertError> {
-        parse("key.user", &name)
     }
 }
 

@@ -1,6 +1,6 @@
 //! The record of a workflow. Its keyspace must exist as long as it does, and so must the replica sets of an unfinished move.
 
-use vt_proto::{convert::ConvertError, wire, workflow::Workflow};
+use vt_proto::{wire, workflow::Workflow};
 
 use super::{Concerns, Record, RecordKey};
 use crate::log::format;
@@ -8,7 +8,6 @@ use crate::log::format;
 impl Record for Workflow {
     type Key = u64;
     type Wire = wire::Workflow;
-    type WireKey = u64;
     const NOUN: &'static str = "workflow";
     const FORMAT: u32 = format::WORKFLOWS;
     const WRITTEN_BY: Option<&'static str> = Some("`vtctl workflow`");
@@ -16,14 +15,6 @@ impl Record for Workflow {
     /// Names no replica set. The workflow's sets are notified anyway, as each update also rewrites their shard records.
     fn concerns(&self) -> Concerns<'_> {
         Concerns::NoSet
-    }
-
-    fn key_to_wire(id: u64) -> u64 {
-        id
-    }
-
-    fn key_from_wire(id: u64) -> Result<u64, ConvertError> {
-        Ok(id)
     }
 
     fn needs(&self, _created: bool, _format: u32) -> Vec<RecordKey> {
