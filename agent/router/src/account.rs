@@ -3,6 +3,7 @@
 use std::net::SocketAddr;
 
 use rustls::pki_types::UnixTime;
+use vt_proto::user::User;
 
 use super::Shared;
 use super::backend::Worker;
@@ -10,7 +11,6 @@ use super::error::RouterError;
 use super::net::socket::Channel;
 use super::net::tls;
 use super::state::State;
-use super::users::Known;
 
 /// Applies changes made to the user since the session's last command. Fails if the user has been dropped, or now
 /// requires a certificate that the client did not present.
@@ -50,12 +50,7 @@ pub fn renew_account(
 
 /// Whether the client presents the certificate that the user requires. If not, the reason is logged, and the client
 /// should get the same error as for a wrong password.
-pub fn shows_certificate(
-    shared: &Shared,
-    client: &Channel,
-    peer: SocketAddr,
-    user: &Known,
-) -> bool {
+pub fn shows_certificate(shared: &Shared, client: &Channel, peer: SocketAddr, user: &User) -> bool {
     let Some(needed) = &user.certificate else {
         return true;
     };

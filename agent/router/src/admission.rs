@@ -6,6 +6,7 @@ mod workflows;
 use std::time::Instant;
 
 use vt_proto::atomic_commit::SCHEMA;
+use vt_proto::user::User;
 use vt_sql::{Kind, Statement, Traits, classify, ddl::decode, statements};
 
 use self::workflows::check_unparked;
@@ -15,7 +16,7 @@ use crate::backend::route::find_replica_set;
 use crate::error::{CommitError, RouterError};
 use crate::rights::{self, tables, xa::has_reserved_format};
 use crate::state::{Database, Role, State};
-use crate::users::{Known, Needs};
+use crate::users::Needs;
 
 #[derive(Clone, Copy)]
 pub struct Admission<'a> {
@@ -111,7 +112,7 @@ impl<'a> Admission<'a> {
     /// Checks whether grants on single tables allow SQL that the user's keyspace-wide rights do not.
     fn check_tables(
         &self,
-        user: &Known,
+        user: &User,
         needs: Needs,
         (named, text): (&[String], &[u8]),
         refusal: RouterError,

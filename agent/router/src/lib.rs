@@ -72,7 +72,7 @@ use self::observe::statement_log::audit::Audit;
 use self::pool::connection::Access;
 use self::state::variables::Defaults;
 use self::topology::Topology;
-use self::users::{Directory, User};
+use self::users::{Directory, FileUser};
 
 /// The default limit on a router's client connections. Each uses a few kilobytes while idle.
 pub const CONNECTIONS_MAX_DEFAULT: usize = 10_000;
@@ -98,7 +98,7 @@ pub struct Config {
     /// Threads, each with a listener and a pool of its own; at least one.
     pub threads: usize,
     pub server_version: String,
-    pub users: Vec<User>,
+    pub users: Vec<FileUser>,
     /// The account with which the router logs in to servers.
     pub backend: Credentials,
     pub server_tls: ServerTls,
@@ -149,7 +149,7 @@ pub struct Config {
 impl Config {
     /// A configuration with everything else at its default.
     #[must_use]
-    pub fn new(listen: SocketAddr, users: Vec<User>, backend: Credentials) -> Self {
+    pub fn new(listen: SocketAddr, users: Vec<FileUser>, backend: Credentials) -> Self {
         Self {
             listen,
             threads: std::thread::available_parallelism().map_or(1, usize::from),

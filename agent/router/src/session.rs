@@ -41,6 +41,7 @@ use self::replies::{Handled, Unanswered};
 use self::switches::{SwitchFollower, Switches, explained_by_switch};
 use super::account::renew_account;
 use super::admission::Admission;
+use super::backend::relay::until;
 use super::backend::sink::Goal;
 use super::backend::{Failure, Request, Worker};
 use super::error::RouterError;
@@ -242,7 +243,7 @@ impl Session {
                 () = process.until(|| is_killed() || *self.shared.phase.borrow() != phase) => if is_killed() {
                     return Err(self.client.refuse(RouterError::Killed, 0).await);
                 },
-                () = until(deadline), if deadline.is_some() => {}
+                () = until(deadline.map(Into::into)), if deadline.is_some() => {}
             }
         }
     }
@@ -536,13 +537,5 @@ impl Session {
         self.state.reset();
         self.context.diagnostics = None;
         self.memory.recounts = true;
-    }
-}
-
-/// Sleeps until `deadline`, or forever if it is `None`.
-async fn until(deadline: Option<Instant>) {
-    match deadline {
-        Some(deadline) => tokio::time::sleep_until(deadline.into()).await,
-        None => std::future::pending().await,
     }
 }

@@ -19,6 +19,7 @@ use vt_planner::sharding::Column;
 use vt_proto::atomic_commit::Xid;
 use vt_proto::routing::RoutingSnapshot;
 use vt_proto::topology::Endpoint;
+use vt_proto::user::User;
 use vt_sql::{ClientCharset, LexOptions, syntax::Modes};
 use vt_wire::{Capabilities, ServerStatus, collation};
 
@@ -31,7 +32,6 @@ use super::pool::insert_id::LastInsertId;
 use super::pool::place::ServerPlace;
 use super::pool::place::Target;
 use super::pool::settings::Settings;
-use super::users::Known;
 
 pub use database::{Database, Role, SYSTEM_SCHEMAS, parse_database};
 pub use locks::{LockChange, Locks};
@@ -172,7 +172,7 @@ pub struct State {
     pub user: String,
     pub common: CommonState,
     /// Set for the router's own statements on a keyspace's tables: the account that they run with.
-    pub keyspace_account: Option<Arc<Known>>,
+    pub keyspace_account: Option<Arc<User>>,
     /// The client has chosen which system variables the server reports (`session_track_system_variables`).
     pub chooses_reports: bool,
     pub status: ServerStatus,
@@ -521,7 +521,7 @@ impl State {
 
     /// The logged-in user. `None` until the client has logged in.
     #[must_use]
-    pub fn known_user(&self) -> Option<&Arc<Known>> {
+    pub fn known_user(&self) -> Option<&Arc<User>> {
         self.common.account.as_ref().map(|account| &account.user)
     }
 

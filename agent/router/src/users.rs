@@ -9,12 +9,11 @@ use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use arc_swap::ArcSwap;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 use vt_proto::ids::UserName;
 use vt_proto::routing::RoutingSnapshot;
-use vt_proto::user::{GrantScope, PasswordHashes, Rights};
+use vt_proto::user::{GrantScope, PasswordHashes, Rights, User};
 use vt_wire::auth::DoubleHashes;
 
 use self::rate_limit::Pace;
@@ -23,15 +22,15 @@ use vt_sql::value::hex;
 /// Permission bits of group and others: none may be set on a users file.
 const FORBIDDEN_MODE_BITS: u32 = 0o077;
 
-/// One user: `native_hash` = SHA1(SHA1(password)), `sha2_hash` = SHA256(SHA256(password)).
+/// One user of the users file: `native_hash` = SHA1(SHA1(password)), `sha2_hash` = SHA256(SHA256(password)).
 #[derive(Clone, PartialEq, Eq)]
-pub struct User {
+pub struct FileUser {
     pub name: String,
     pub native_hash: [u8; 20],
     pub sha2_hash: [u8; 32],
 }
 
-impl std::fmt::Debug for User {
+impl std::fmt::Debug for FileUser {
     fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(formatter, "User({})", self.name)
     }
@@ -74,7 +73,7 @@ struct UserEntry {
 }
 
 /// Reads a users file: `[[user]]` tables of `name`, `native` and `sha2`, hashes in hexadecimal.
-pub fn load(path: &Path) -> Result<Vec<User>, UsersError> {
+pub fn load(path: &Path) -> Result<Vec<FileUser>, UsersError> {
     let shown = path.display().to_string();
     let read_error = |source| UsersError::Read {
         path: shown.clone(),
@@ -89,7 +88,7 @@ pub fn load(path: &Path) -> Result<Vec<User>, UsersError> {
 }
 
 /// Parses a users file; `path` is only for error messages. All errors are reported together.
-pub fn parse(text: &str, path: &str) -> Result<Vec<User>, UsersError> {
+pub fn parse(text: &str, path: &str) -> Result<Vec<FileUser>, UsersError> {
     let file: UsersFile = toml::from_str(text).map_err(|mut source| {
         // The error must not quote the line, which may hold a hash.
         source.set_input(None);
@@ -100,7 +99,7 @@ pub fn parse(text: &str, path: &str) -> Result<Vec<User>, UsersError> {
         }
     })?;
     let mut problems: Vec<String> = Vec::new();
-    let mut users: Vec<User> = Vec::new();
+    let mut users: Vec<FileUser> = Vec::new();
     let mut lines = (1..)
         .zip(text.lines())
         .filter(|(_, line)| line.trim().starts_with("[[user]]"));
@@ -132,7 +131,7 @@ pub fn parse(text: &str, path: &str) -> Result<Vec<User>, UsersError> {
                 .for_each(|it| *it += &format!(" (line {line})"));
         }
         if let (Some(native_hash), Some(sha2_hash)) = (native_hash, sha2_hash) {
-            users.push(User {
+            users.push(FileUser {
                 name: entry.name,
                 native_hash,
                 sha2_hash,
@@ -151,9 +150,9 @@ pub fn parse(text: &str, path: &str) -> Result<Vec<User>, UsersError> {
 
 /// Creates a users file entry by hashing `password`.
 #[must_use]
-pub fn hash_password(name: &str, password: &[u8]) -> User {
+pub fn hash_password(name: &str, password: &[u8]) -> FileUser {
     let hashes = DoubleHashes::of_password(password);
-    User {
+    FileUser {
         name: name.to_owned(),
         native_hash: hashes.native,
         sha2_hash: hashes.sha2,
@@ -161,7 +160,7 @@ pub fn hash_password(name: &str, password: &[u8]) -> User {
 }
 
 /// The text of a users file. Its writer must create the file with mode 0600.
-pub fn render(users: &[User]) -> Result<String, toml::ser::Error> {
+pub fn render(users: &[FileUser]) -> Result<String, toml::ser::Error> {
     let user = users
         .iter()
         .map(|user| UserEntry {
@@ -246,33 +245,25 @@ impl Needs {
 /// in the routing snapshot instead.
 #[derive(Debug)]
 pub struct Directory {
-    own: ArcSwap<BTreeMap<String, Arc<Known>>>,
+    own: BTreeMap<String, Arc<User>>,
     limits: Arc<UserLimits>,
 }
 
-/// A user with its password hashes and rights, as a session holds it.
-pub type Known = vt_proto::user::User;
-
 impl Directory {
     #[must_use]
-    pub fn new(users: Vec<User>) -> Self {
+    pub fn new(users: Vec<FileUser>) -> Self {
         Self {
-            own: ArcSwap::from_pointee(by_name(users)),
+            own: by_name(users),
             limits: Arc::default(),
         }
     }
 
-    /// Replaces the users from this router's own file, for new connections.
-    pub fn replace(&self, users: Vec<User>) {
-        self.own.store(Arc::new(by_name(users)));
-    }
-
     /// Finds a user by name. The coordinators' user overrides the one in this router's file, so that revocations apply.
     #[must_use]
-    pub fn find(&self, name: &[u8], snapshot: &RoutingSnapshot) -> Option<Arc<Known>> {
+    pub fn find(&self, name: &[u8], snapshot: &RoutingSnapshot) -> Option<Arc<User>> {
         let name = std::str::from_utf8(name).ok()?;
         let kept = snapshot.user(name).cloned();
-        kept.or_else(|| self.own.load().get(name).cloned())
+        kept.or_else(|| self.own.get(name).cloned())
     }
 
     /// Looks up a session's user again; `before` is the snapshot of the last lookup. A user dropped by the coordinators
@@ -283,7 +274,7 @@ impl Directory {
         name: &str,
         before: &RoutingSnapshot,
         now: &RoutingSnapshot,
-    ) -> Option<Arc<Known>> {
+    ) -> Option<Arc<User>> {
         match before.user(name) {
             Some(_) => now.user(name).cloned(),
             None => self.find(name.as_bytes(), now),
@@ -292,7 +283,7 @@ impl Directory {
 
     /// Counts one more connection of the user. `None` if the user's connection limit is reached.
     #[must_use]
-    pub fn take_permit(&self, user: &Known) -> Option<UserPermit> {
+    pub fn take_permit(&self, user: &User) -> Option<UserPermit> {
         let mut taken = self.limits.lock();
         let here = taken.entry(user.name.to_string()).or_default();
         if user
@@ -312,7 +303,7 @@ impl Directory {
 
 /// The password hashes that a login is checked against.
 #[must_use]
-pub fn double_hashes(user: &Known) -> DoubleHashes {
+pub fn double_hashes(user: &User) -> DoubleHashes {
     DoubleHashes {
         native: user.password.native,
         sha2: user.password.sha2,
@@ -325,17 +316,17 @@ pub const NOBODY: DoubleHashes = DoubleHashes {
     sha2: [0xA5; 32],
 };
 
-fn by_name(users: Vec<User>) -> BTreeMap<String, Arc<Known>> {
-    let named = |user: Arc<Known>| (user.name.to_string(), user);
+fn by_name(users: Vec<FileUser>) -> BTreeMap<String, Arc<User>> {
+    let named = |user: Arc<User>| (user.name.to_string(), user);
     known(users).into_iter().map(named).collect()
 }
 
 /// Converts the users of a router's own file. They get all rights, because the host's operator added them.
 #[must_use]
-pub fn known(users: Vec<User>) -> Vec<Arc<Known>> {
-    let known = |user: User| {
+pub fn known(users: Vec<FileUser>) -> Vec<Arc<User>> {
+    let known = |user: FileUser| {
         let name: UserName = user.name.parse().ok()?;
-        let known = Known {
+        let known = User {
             name,
             password: PasswordHashes {
                 native: user.native_hash,
@@ -449,9 +440,9 @@ mod tests {
         ));
     }
 
-    fn kept(name: &str, password: &[u8], connections_max: Option<u32>) -> Arc<Known> {
+    fn kept(name: &str, password: &[u8], connections_max: Option<u32>) -> Arc<User> {
         let hashes = DoubleHashes::of_password(password);
-        Arc::new(Known {
+        Arc::new(User {
             name: name.parse().unwrap(),
             password: PasswordHashes {
                 native: hashes.native,
@@ -476,9 +467,8 @@ mod tests {
         assert!(opens(&directory, &snapshot, b"old"));
         snapshot.users = vec![kept("app", b"kept", None)];
         assert!(opens(&directory, &snapshot, b"kept") && !opens(&directory, &snapshot, b"old"));
-        directory.replace(vec![hash_password("app", b"new")]);
         snapshot.users.clear();
-        assert!(opens(&directory, &snapshot, b"new") && !opens(&directory, &snapshot, b"old"));
+        assert!(opens(&directory, &snapshot, b"old") && !opens(&directory, &snapshot, b"kept"));
         assert!(directory.find(b"other", &snapshot).is_none());
         assert!(directory.find(&[0xFF], &snapshot).is_none());
     }

@@ -12,6 +12,7 @@ use vt_proto::routing::{
     KeyspaceRoute, ReplicaSetRoute, RoutingSnapshot, ServingState, ShardRoute,
 };
 use vt_proto::topology::{Endpoint, TabletKind};
+use vt_proto::user::User;
 use vt_sql::Traits;
 
 use super::choice::{Candidate, choose};
@@ -22,7 +23,6 @@ use crate::error::RouterError;
 use crate::pool::bucket::{Login, PoolKey, Purpose};
 use crate::pool::place::ServerPlace;
 use crate::state::{Database, Role, State};
-use crate::users::Known;
 
 /// How many shard targets a session remembers the chosen server for.
 const AIMED_MAX: usize = 16;
@@ -133,7 +133,7 @@ pub fn resolve(
 }
 
 /// The login to use. `None` means the routers' own: there is no user, or the set's agents are too old to create one.
-fn login_at(set: &ReplicaSetRoute, state: &State, user: Option<&Arc<Known>>) -> Option<Login> {
+fn login_at(set: &ReplicaSetRoute, state: &State, user: Option<&Arc<User>>) -> Option<Login> {
     match &state.keyspace_account {
         Some(account) => set
             .has_keyspace_accounts

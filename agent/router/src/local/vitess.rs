@@ -6,6 +6,7 @@ use vt_planner::vitess::{self, Command, Like, Rows, Vexplain};
 use vt_proto::routing::{RoutingSnapshot, ServingState};
 use vt_proto::topology::TabletKind;
 use vt_proto::user::Rights;
+use vt_proto::user::User;
 use vt_vschema::Keyspace;
 
 use super::LocalReply;
@@ -23,7 +24,6 @@ use crate::execute::{Executor, Explainer, ServerStatement};
 use crate::rewrite::Rewriter;
 use crate::rights;
 use crate::state::{Database, State};
-use crate::users::Known;
 
 type Cells = Vec<Option<Vec<u8>>>;
 
@@ -340,7 +340,7 @@ fn replication(snapshot: &RoutingSnapshot, like: Option<&Like>) -> Vec<Cells> {
 }
 
 /// The vschema of a keyspace, as far as the user may see its tables; empty where there is none.
-fn document(snapshot: &RoutingSnapshot, user: &Known, keyspace: &str) -> Keyspace {
+fn document(snapshot: &RoutingSnapshot, user: &User, keyspace: &str) -> Keyspace {
     let route = snapshot.keyspace(keyspace);
     let text = route.and_then(|it| it.vschema.as_deref());
     let parsed = text.and_then(|it| Keyspace::parse(it).ok());
@@ -357,7 +357,7 @@ fn document(snapshot: &RoutingSnapshot, user: &Known, keyspace: &str) -> Keyspac
     document
 }
 
-fn documents(snapshot: &RoutingSnapshot, user: &Known) -> Vec<(String, Keyspace)> {
+fn documents(snapshot: &RoutingSnapshot, user: &User) -> Vec<(String, Keyspace)> {
     let names = snapshot.keyspaces.iter().map(|it| it.name.to_string());
     names
         .map(|name| {

@@ -5,6 +5,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use vt_proto::routing::RoutingSnapshot;
+use vt_proto::user::User;
 use vt_sql::LexOptions;
 use vt_wire::Capabilities;
 
@@ -12,12 +13,12 @@ use super::variables::Variables;
 use super::{Database, Writes};
 use crate::pool::insert_id::LastInsertId;
 use crate::pool::settings::Settings;
-use crate::users::{Known, UserPermit};
+use crate::users::UserPermit;
 
 /// The user that the client authenticated as, according to one routing snapshot.
 #[derive(Debug, Clone)]
 pub struct Account {
-    pub user: Arc<Known>,
+    pub user: Arc<User>,
     /// The snapshot in which the user was looked up. When a newer one arrives, the user is looked up again.
     pub snapshot: Arc<RoutingSnapshot>,
     /// Counts against the user's connection limit until the last clone of this `Account` is dropped.

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use tokio::time::sleep;
 use vt_proto::ids::ReplicaSetName;
+use vt_proto::user::User;
 use vt_sql::ddl::NameCase;
 
 use super::feed::Feed;
@@ -22,7 +23,6 @@ use crate::backend::sink::write_within;
 use crate::error::RouterError;
 use crate::net::socket::Channel;
 use crate::state::{Database, State};
-use crate::users::Known;
 
 pub(super) const RETRY_PAUSE: Duration = Duration::from_millis(200);
 /// Servers send a heartbeat at least this often, even if the client asked for none.
@@ -58,11 +58,11 @@ pub struct Streamer<'a> {
 }
 
 impl Streamer<'_> {
-    fn known_user(&self) -> Option<&Arc<Known>> {
+    fn known_user(&self) -> Option<&Arc<User>> {
         self.state.known_user()
     }
 
-    pub(super) fn user(&self) -> Result<Arc<Known>, RouterError> {
+    pub(super) fn user(&self) -> Result<Arc<User>, RouterError> {
         let user = self.known_user().cloned();
         user.ok_or_else(|| RouterError::UserDropped(self.state.user.clone()))
     }

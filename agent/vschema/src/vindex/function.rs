@@ -161,12 +161,6 @@ impl Function {
         }
     }
 
-    /// Whether a keyspace id can be mapped back to its column value.
-    pub fn is_reversible(&self) -> bool {
-        use Column::{Binary, Hash, Numeric, ReverseBits};
-        matches!(self.0, Kind::Column(Binary | Hash | Numeric | ReverseBits))
-    }
-
     /// How the function interprets the values of the column with this zero-based index.
     pub fn reads(&self, column: usize) -> Reads {
         match &self.0 {

@@ -106,12 +106,11 @@ fn reversible_vindexes_map_ids_back_to_their_values() {
         let Destination::One(id) = function.map(&[value]) else {
             panic!("{type_name} gives no id");
         };
-        assert!(function.is_reversible());
         assert_eq!(function.value(&id), Some(value), "{type_name}");
     }
     let xxhash = Vindex::new("xxhash", &Params::new()).unwrap();
     let function = xxhash.function().unwrap();
-    assert!(!function.is_reversible() && function.value(&[0; 8]).is_none());
+    assert!(function.value(&[0; 8]).is_none());
 }
 
 #[test]
