@@ -76,7 +76,7 @@ def what_cannot_move_is_refused_and_a_foreign_write_is_found(stage: Stage) -> No
     move = stage.move(shop.name, SECOND, COPY)
     move.wait("ready")
     stage.admin(cluster.primary(SECOND)).run(f"UPDATE {shop.name}.item SET n = 5 WHERE id = 100")
-    with fails("item", "its copy has"):
+    with fails("table item, row ", "100", "its copy has"):
         move.do("diff")
     with fails("has stopped"):
         move.do("switch")

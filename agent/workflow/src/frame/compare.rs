@@ -61,6 +61,22 @@ impl Cursor {
     }
 }
 
+impl Session {
+    /// Describes how to compare `source` with `target`. Both have the definition of `local`, a table of this server.
+    pub async fn identical_copy(
+        &mut self,
+        local: &Name,
+        [source, target]: [Name; 2],
+    ) -> Result<Flow> {
+        let mut flow = Flow::unchanged(&self.table(local).await?);
+        if !self.has_ranges(local, &flow.target_key).await? {
+            (flow.source_key, flow.target_key) = Default::default();
+        }
+        (flow.sources, flow.targets) = (vec![source], vec![target]);
+        Ok(flow)
+    }
+}
+
 impl Range {
     fn condition(&self, key: &Key) -> String {
         key.is_within(self.from.as_deref(), self.to.as_deref())
@@ -146,14 +162,21 @@ impl Reading {
     ) -> Result<Self> {
         let hashes = flow.row_hashes();
         let [source, targets] = Part::both(flow, &hashes);
-        let sum = source
-            .sum(remote.as_deref_mut().unwrap_or(session), range)
-            .await?;
-        let mut different = BTreeSet::from_iter(session.unreachable_rows(flow, range).await?);
         let tables_per_copy = flow.sharding.as_ref().map_or(1, |_| flow.targets.len());
-        for tables in flow.targets.chunks(tables_per_copy) {
-            let target = Part { tables, ..targets };
-            if target.sum(session, range).await? == sum {
+        let copies = flow.targets.chunks(tables_per_copy);
+        let copies = Vec::from_iter(copies.map(|tables| Part { tables, ..targets }));
+        // Both queries run to their end even if one fails, so that their sessions stay usable.
+        let (sum, copy_sums) = match remote.as_deref_mut() {
+            Some(remote) => tokio::join!(source.sum(remote, range), sums(&copies, session, range)),
+            None => (
+                Ok(source.sum(session, range).await?),
+                sums(&copies, session, range).await,
+            ),
+        };
+        let (sum, copy_sums) = (sum?, copy_sums?);
+        let mut different = BTreeSet::from_iter(session.unreachable_rows(flow, range).await?);
+        for (target, copy_sum) in copies.iter().zip(copy_sums) {
+            if copy_sum == sum {
                 continue;
             } else if source.key.columns.is_empty() {
                 different.insert(RowKey::new());
@@ -199,6 +222,14 @@ impl Reading {
         self.different.extend(wrong);
         Ok(())
     }
+}
+
+async fn sums(parts: &[Part<'_>], session: &mut Session, range: &Range) -> Result<Vec<(u64, u64)>> {
+    let mut sums = Vec::new();
+    for part in parts {
+        sums.push(part.sum(session, range).await?);
+    }
+    Ok(sums)
 }
 
 async fn converted_hashes(

@@ -313,6 +313,12 @@ impl Flow {
     }
 
     pub fn row(&self, key: &RowKey) -> String {
+        if key.is_empty() {
+            return format!(
+                "table {}, which has no key that is usable for naming its rows",
+                self.table
+            );
+        }
         format!(
             "table {}, row {}",
             self.table,

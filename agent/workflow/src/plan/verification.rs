@@ -116,14 +116,7 @@ impl Differences {
     pub fn add(&mut self, flow: &Flow, keys: &BTreeSet<RowKey>) {
         for key in keys {
             let used: usize = self.names.iter().map(|it| it.len() + 2).sum();
-            let name = if key.is_empty() {
-                format!(
-                    "table {}, which has no key that is usable for naming its rows",
-                    flow.table
-                )
-            } else {
-                flow.row(key).chars().take(NAMES_LENGTH_MAX).collect()
-            };
+            let name = String::from_iter(flow.row(key).chars().take(NAMES_LENGTH_MAX));
             if self.names.is_empty() || used + name.len() <= NAMES_LENGTH_MAX {
                 self.names.push(name);
             } else {

@@ -8,11 +8,7 @@ use vt_backup::{
     tables::{Column, Table},
 };
 use vt_client::within;
-use vt_proto::{
-    gtid::GtidSet,
-    wire::WorkflowStep as Step,
-    workflow::{Mark, Pace},
-};
+use vt_proto::{gtid::GtidSet, wire::WorkflowStep as Step, workflow::Mark};
 use vt_sql::base_table::hold_tables;
 use vt_store::Progress;
 
@@ -23,11 +19,10 @@ use super::{
 use crate::error::{Error, LOCK_WAIT_TIMEOUT, Result};
 use crate::frame::process::Process;
 use crate::frame::session::Session;
+use crate::frame::throttle::{Pacer, THROTTLE_PAUSE};
 use crate::plan::replay::parked_name;
 use crate::plan::table::{Name, joined, list};
 
-const REPLICA_LAG_MS_MAX: u64 = 1_000;
-const THROTTLE_PAUSE: Duration = Duration::from_millis(100);
 const DELETED_ROWS_MAX: u64 = 1_000;
 const CREATE_TIME_MAX: Duration = Duration::from_secs(3_600);
 
@@ -95,8 +90,11 @@ struct TableCopier<'a> {
     control: &'a mut Control,
     reader: Session,
     locker: Session,
-    /// When this copy run began, and how many rows had been copied before it.
-    began: (Instant, u64),
+    pacer: Pacer,
+    /// The number of rows that had been copied when the pacer began.
+    rows_before: u64,
+    /// When the pacer allowed the batch of rows that is being written.
+    batch_began: Option<Instant>,
 }
 
 /// Copies the shards that are not copied yet. Returns false if a new order stopped the copy.
@@ -122,14 +120,15 @@ pub async fn copy_shards(
     let report = &mut process.report;
     (report.rows_total, report.bytes_total) = reader.size_where(&condition).await?;
     report.rows_done = report.rows_total * done.len() as u64 / job.schemas.len() as u64;
-    let began = (Instant::now(), report.rows_done);
     let mut copier = TableCopier {
+        rows_before: report.rows_done,
+        pacer: Pacer::new(&mut control.session, Instant::now()).await?,
+        batch_began: None,
         process,
         job,
         control,
         reader,
         locker,
-        began,
     };
     for (schema, source) in left {
         if !copier.copy_shard(kind, &schema, &source).await? {
@@ -282,26 +281,24 @@ impl TableCopier<'_> {
         Ok(())
     }
 
+    /// Waits until the throttle allows the next batch of rows. Returns false if a new order stopped the copy.
     async fn wait_for_turn(&mut self) -> Result<bool> {
+        if let Some(began) = self.batch_began.take() {
+            self.pacer.worked_since(began);
+        }
         while self.job.renew(self.process)? {
-            let is_behind = self.process.inputs.borrow().replica_lag_ms >= REPLICA_LAG_MS_MAX;
+            self.pacer.measure(&mut self.control.session).await?;
+            let replica_lag_ms = self.process.inputs.borrow().replica_lag_ms;
+            let (may_work, slowed_by) = self.pacer.permit(self.job.workflow.pace, replica_lag_ms);
             let report = &mut self.process.report;
-            let why = match self.job.workflow.pace {
-                Pace::Paused => "its pace is `paused`",
-                _ if is_behind => "a replica of the new replica set is behind",
-                _ => "",
-            };
-            let (left, done) = (
-                report.rows_total.saturating_sub(report.rows_done),
-                report.rows_done - self.began.1,
-            );
-            report.remaining_ms = (self.began.0.elapsed().as_millis() as u64)
-                .saturating_mul(left)
-                .checked_div(done);
+            report.remaining_ms = (self.pacer.began.elapsed().as_millis() as u64)
+                .saturating_mul(report.rows_total.saturating_sub(report.rows_done))
+                .checked_div(report.rows_done - self.rows_before);
             report.set_step(Step::Copying);
-            why.clone_into(&mut report.waits_for);
+            report.waits_for = slowed_by.unwrap_or_default();
             self.process.publish();
-            if why.is_empty() {
+            if may_work {
+                self.batch_began = Some(Instant::now());
                 return Ok(true);
             }
             sleep(THROTTLE_PAUSE).await;

@@ -19,10 +19,12 @@ use super::{
 use crate::error::{Error, Result};
 use crate::frame::process::Process;
 use crate::frame::{
+    compare::{Cursor, Reading},
     session::{Session, number},
     state::state_schema,
     verifier::Verifier,
 };
+use crate::plan::{flow::Flow, table::Name, throttle::chunk_rows_min};
 
 /// The pause between batches of changes. Longer pauses mean fewer commits, but more to apply during a switch.
 const FOLLOW_PAUSE: Duration = Duration::from_millis(50);
@@ -308,28 +310,40 @@ impl<K: MoveKind> Taker<'_, K> {
                 return Ok(false);
             }
             for table in &tables {
-                if !self.job.renew(self.process)? {
+                let source = Name::new(&source, &table.name);
+                let copy = copy_of(table, &schema, self.follower.are_parked);
+                let both = [source.clone(), Name::new(&schema, &copy.name)];
+                let flow = reader.identical_copy(&source, both).await?;
+                if !self.compare_table(&mut reader, &flow).await? {
                     return Ok(false);
                 }
-                self.process.begin(Step::Comparing);
-                let columns = table.all_columns(&mut reader.connection).await?;
-                let (own, copy) = (
-                    &mut self.control.session.connection,
-                    copy_of(table, &schema, self.follower.are_parked),
-                );
-                let (original, copy) = tokio::try_join!(
-                    table.digest(&mut reader.connection, &columns),
-                    copy.digest(own, &columns)
-                )?;
-                if original != copy {
-                    return Err(Error::Different(format!(
-                        "table {table} has {original}, but its copy has {copy}"
-                    )));
-                }
-                self.process.report.rows_done += copy.rows;
             }
             reader.run("COMMIT").await?;
         }
         self.control.set(COMPARED, &request).await.map(|()| true)
+    }
+
+    /// Compares one table of `reader`'s snapshot with its copy. Returns false if a new order stopped the comparison.
+    async fn compare_table(&mut self, reader: &mut Session, flow: &Flow) -> Result<bool> {
+        let (rows, bytes) = reader.size(&flow.sources[0]).await?;
+        let mut cursor = Cursor::default();
+        while cursor.flow == 0 {
+            if !self.job.renew(self.process)? {
+                return Ok(false);
+            }
+            self.process.begin(Step::Comparing);
+            let range = cursor.range(reader, flow).await?;
+            let reading =
+                Reading::take(&mut self.control.session, Some(reader), flow, &range).await?;
+            if let Some(first) = reading.different.first() {
+                return Err(Error::Different(format!(
+                    "{}: its copy has other values or rows",
+                    flow.row(first)
+                )));
+            }
+            cursor.advance(&range, reading.rows, chunk_rows_min(rows, bytes));
+            self.process.report.rows_done += reading.rows;
+        }
+        Ok(true)
     }
 }

@@ -181,12 +181,11 @@ async fn flows(job: &Job, own: &mut Session, remote: &mut Session) -> Result<Vec
             let is_parked = old_tables.contains(&copy_of(&table, &old_schema, true));
             let source = Name::new(&old_schema, &copy_of(&table, &old_schema, is_parked).name);
             let target = Name::new(&schema, &table.name);
-            let mut flow = Flow::unchanged(&own.table(&target).await?);
-            if !own.has_ranges(&target, &flow.target_key).await? {
-                (flow.source_key, flow.target_key) = Default::default();
-            }
-            flow.table = format!("{} (old copy {source})", table.name);
-            (flow.sources, flow.targets) = (vec![source], vec![target]);
+            let label = format!("{} (old copy {source})", table.name);
+            let mut flow = own
+                .identical_copy(&target, [source, target.clone()])
+                .await?;
+            flow.table = label;
             flows.push(flow);
         }
     }
