@@ -47,6 +47,8 @@ use crate::node::{Handle, NodeStatus};
 
 /// The most attempts for a write that conflicts, as it may when the leader updates the same workflow records.
 const CONFLICTS_MAX: usize = 8;
+/// How long after the end of a workflow some routers may not know of it yet.
+const JUST_FINISHED_MS: u64 = 5_000;
 /// How long to wait for a workflow's running attempt to switch, which takes about a second.
 const ATTEMPT_WAIT_MAX: Duration = Duration::from_secs(4);
 const ATTEMPT_POLL: Duration = Duration::from_millis(20);
@@ -245,10 +247,12 @@ impl Workflows {
         }
     }
 
+    /// If the named workflow has just finished, this waits for the routers to learn that: until then they refuse DDL on
+    /// its tables and accept the old names of moved tables, which a script does not expect after `complete`.
     async fn list(&self, name: String) -> Result<Vec<wire::WorkflowView>, Status> {
-        self.read(move |core, status| {
+        let read = self.read(move |core, status| {
             let state = core.state();
-            let chosen = match name.as_str() {
+            let chosen: Vec<_> = match name.as_str() {
                 "" => state.workflows.values().map(|it| &it.value).collect(),
                 name => vec![intents::known(state, name)?],
             };
@@ -260,9 +264,19 @@ impl Workflows {
                     workflow,
                 })
             };
-            Ok(chosen.into_iter().map(view).collect())
-        })
-        .await
+            let finished_at = chosen
+                .first()
+                .filter(|it| !name.is_empty() && it.is_finished())
+                .filter(|it| status.now.unix_ms.abs_diff(it.changed_ms) < JUST_FINISHED_MS)
+                .and_then(|it| state.workflows.get(&it.id))
+                .map(|it| it.revision);
+            Ok((chosen.into_iter().map(view).collect(), finished_at))
+        });
+        let (views, finished_at) = read.await?;
+        if let Some(revision) = finished_at {
+            definitions::await_routers(&self.routers, revision.0).await;
+        }
+        Ok(views)
     }
 
     async fn plan(&self, keyspace: &str, statement: String) -> Result<Checked, Status> {
