@@ -208,11 +208,12 @@ impl Waiting {
         }
     }
 
-    /// Releases the table, waits for the ALTER, and commits the session's transaction.
+    /// Commits both transactions, and then waits for the ALTER. It locks the table twice, and the session's statement
+    /// may have got the table in between.
     async fn end(mut self) {
         self.reader.query_drop("COMMIT").await.unwrap();
-        self.altering.await.unwrap();
         self.app.query_drop("COMMIT").await.unwrap();
+        self.altering.await.unwrap();
     }
 }
 
