@@ -13,12 +13,12 @@ use nix::fcntl::{Flock, FlockArg};
 use vt_coordinator_core::consensus::peer::{Batch, LogStart, Stored};
 use vt_coordinator_core::log::codec;
 use vt_proto::cluster::{Kinship, kinship};
-use vt_proto::wire::{LogPosition, LogRecord, RaftEntry, RaftSnapshot, SnapshotName};
+use vt_proto::wire::{LogRecord, RaftEntry, RaftSnapshot, SnapshotName};
 
 use super::{
     Free, Identity, Storage, StorageError,
     files::RealFolder,
-    log::{self, Log, LogError},
+    log::{self, Log, LogError, to_position},
     sled::{Contained, Label, Running, SledError},
 };
 
@@ -158,7 +158,7 @@ impl DiskStorage {
             record.snapshot = Some(name.map_err(|error| self.at().sled(error))?);
         }
         record.reset = true;
-        record.start = batch.start.map(position);
+        record.start = batch.start.map(to_position);
         self.snapshotting = None;
         self.waiting = None;
         self.finished = None;
@@ -211,7 +211,7 @@ impl DiskStorage {
         };
         let record = LogRecord {
             snapshot: Some(name),
-            start: Some(position(start)),
+            start: Some(to_position(start)),
             ..LogRecord::default()
         };
         self.append(&record, &[])?;
@@ -273,7 +273,7 @@ impl Storage for DiskStorage {
             let start = batch.start.unwrap_or(self.log.situation().start);
             self.waiting = Some((snapshot.clone(), start));
         } else {
-            record.start = batch.start.map(position);
+            record.start = batch.start.map(to_position);
         }
         if record != LogRecord::default() || !batch.entries.is_empty() {
             self.append(&record, &batch.entries)?;
@@ -457,7 +457,7 @@ impl At {
             hard_state: Some(stored.hard_state),
             snapshot,
             reset: true,
-            start: Some(position(stored.start)),
+            start: Some(to_position(stored.start)),
             entries: Vec::new(),
         };
         let path = self.data_dir.join(NEW_LOG);
@@ -490,13 +490,6 @@ impl At {
         let renamed = fs::rename(self.data_dir.join(NEW_LOG), self.data_dir.join(LOG));
         let synced = renamed.and_then(|()| sync_names(&self.data_dir));
         synced.map_err(|error| self.io(&self.data_dir.join(LOG), error))
-    }
-}
-
-fn position(start: LogStart) -> LogPosition {
-    LogPosition {
-        index: start.index,
-        term: start.term,
     }
 }
 

@@ -11,7 +11,6 @@ use vt_proto::wire::{LogRecord, RaftEntry, SegmentHead};
 use self::{
     acknowledged::{Acknowledged, Reached},
     record::Kind,
-    replay::to_position,
 };
 use super::files::{Folder, LogFile};
 
@@ -24,7 +23,7 @@ mod replay;
 mod segment;
 
 pub(super) use record::Link;
-pub(super) use replay::Situation;
+pub(super) use replay::{Situation, to_position};
 pub(super) use segment::FORMAT;
 
 /// How large segments are.

@@ -14,6 +14,7 @@ use clap::Parser as _;
 mod cli;
 mod client;
 mod commands;
+mod disk;
 mod dump;
 mod failure;
 mod fetch;

@@ -19,13 +19,13 @@ use vt_tls::{
     role::{Leaf, Role},
 };
 
+use crate::disk::{make_dir, write};
 use crate::failure::{Failure, Kind};
 
 pub mod authority;
-mod disk;
+mod lock;
 
 use authority::{Authority, CLOCK_SKEW};
-use disk::{make_dir, write};
 
 const BUNDLE: &str = "ca.pem";
 const CERTIFICATE: &str = "certificate.pem";
@@ -135,7 +135,7 @@ impl Pki {
     fn lock(dir: &Path) -> anyhow::Result<Self> {
         Ok(Self {
             dir: dir.to_owned(),
-            _lock: disk::lock(dir)?,
+            _lock: lock::lock(dir)?,
         })
     }
 
@@ -293,7 +293,7 @@ impl Pki {
 
     fn install(&self, authority: &Authority) -> anyhow::Result<()> {
         // Write the key first: the certificate marks the CA as complete, so a missing key would go unnoticed.
-        write(&self.dir.join("ca/current.key"), 0o600, &authority.key())?;
+        write(&self.dir.join("ca/current.key"), 0o600, authority.key())?;
         write(&self.current_certificate(), 0o644, authority.certificate())
     }
 

@@ -94,7 +94,7 @@ impl Replay {
     }
 }
 
-pub(super) fn to_position(start: LogStart) -> LogPosition {
+pub(in crate::storage) fn to_position(start: LogStart) -> LogPosition {
     LogPosition {
         index: start.index,
         term: start.term,

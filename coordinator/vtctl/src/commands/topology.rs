@@ -1,6 +1,6 @@
 //! `vtctl topology`: exports, validates and watches the records that the coordinators store.
 
-use std::{fs, io::Write as _, path::PathBuf, time::Duration};
+use std::{path::PathBuf, time::Duration};
 
 use anyhow::Context as _;
 use clap::Subcommand;
@@ -64,7 +64,7 @@ pub async fn run(command: Command, global: &Global) -> anyhow::Result<()> {
             };
             match output_file {
                 None => output::print_text(&text),
-                Some(path) => write_whole(&path, &text),
+                Some(path) => crate::disk::write(&path, 0o666, &text),
             }
         }
         Command::Validate { file } => validate(file, global).await,
@@ -78,20 +78,6 @@ async fn live(global: &Global) -> Result<Topology, anyhow::Error> {
         .call(ReadRecordsRequest::default(), RecordsClient::read)
         .await?;
     Ok(Topology::of(answer))
-}
-
-/// Writes a file atomically, so that a reader finds the old contents or the new ones, never a part.
-fn write_whole(path: &PathBuf, text: &str) -> anyhow::Result<()> {
-    let mut beside = path.clone().into_os_string();
-    beside.push(".new");
-    let beside = PathBuf::from(beside);
-    let write = || {
-        let mut file = fs::File::create(&beside)?;
-        file.write_all(text.as_bytes())?;
-        file.sync_all()?;
-        fs::rename(&beside, path)
-    };
-    write().with_context(|| format!("cannot write {}", path.display()))
 }
 
 /// The result of `vtctl topology validate`.

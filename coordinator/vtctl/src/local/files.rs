@@ -1,12 +1,7 @@
 //! Writes the files of a local cluster: configuration, credentials and the router's user. Passwords are random, and only the
 //! owner can read them.
 
-use std::{
-    fs::{self, DirBuilder, OpenOptions},
-    io::Write as _,
-    os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _},
-    path::Path,
-};
+use std::{fs, path::Path};
 
 use anyhow::Context as _;
 use toml::{Table, Value};
@@ -17,6 +12,7 @@ use super::{
     user_dir,
 };
 use crate::{
+    disk::{make_dir, write},
     password::hash,
     pki::{self, LEAF_DAYS, Pki, Request, authority::Authority},
 };
@@ -40,7 +36,7 @@ pub fn write_all(cluster: &Cluster) -> anyhow::Result<()> {
     write(
         &cluster.client_file(),
         0o600,
-        &client_text(cluster, &password),
+        client_text(cluster, &password),
     )?;
     for member in cluster.members() {
         make_dir(&cluster.member_data_dir(&member))?;
@@ -129,27 +125,6 @@ fn issue(pki: &Pki, (role, name): (Role, String), hosts: Vec<String>) -> anyhow:
         valid: pki::days(LEAF_DAYS),
     };
     pki.issue(&request).map(drop)
-}
-
-/// Creates a directory and its parents, accessible only to the owner.
-pub fn make_dir(path: &Path) -> anyhow::Result<()> {
-    let made = DirBuilder::new().recursive(true).mode(0o700).create(path);
-    made.with_context(|| format!("cannot create the directory {}", path.display()))
-}
-
-/// Writes a file atomically, by renaming a temporary file, so that readers never see a partial one.
-pub fn write(path: &Path, mode: u32, text: &str) -> anyhow::Result<()> {
-    let context = || format!("cannot write {}", path.display());
-    let fresh = path.with_extension("new");
-    let _ = fs::remove_file(&fresh);
-    let mut file = OpenOptions::new()
-        .write(true)
-        .create_new(true)
-        .mode(mode)
-        .open(&fresh)
-        .with_context(context)?;
-    file.write_all(text.as_bytes()).with_context(context)?;
-    fs::rename(&fresh, path).with_context(context)
 }
 
 fn client_text(cluster: &Cluster, password: &str) -> String {

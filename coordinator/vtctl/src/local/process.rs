@@ -98,7 +98,7 @@ impl ProcessId {
     /// Writes the process's identity to a pid file.
     pub fn save(&self, path: &Path) -> anyhow::Result<()> {
         let text = serde_json::to_string(self).context("cannot write a pid file")?;
-        super::files::write(path, 0o644, &text)
+        crate::disk::write(path, 0o644, &text)
     }
 
     /// Reads a pid file, and returns the process that it names if that is still running.

@@ -3,6 +3,7 @@
 use std::os::unix::fs::PermissionsExt as _;
 
 use super::*;
+use crate::disk;
 use crate::failure;
 
 fn request(role: Role, name: &str, hosts: &[&str]) -> Request {
@@ -116,13 +117,13 @@ fn a_user_supplied_ca_is_accepted_only_if_it_is_valid() {
     let (certificate, key) = (dir.path().join("ca.pem"), dir.path().join("ca.key"));
     let own = Authority::new().unwrap();
     disk::write(&certificate, 0o644, own.certificate()).unwrap();
-    disk::write(&key, 0o644, &own.key()).unwrap();
+    disk::write(&key, 0o644, own.key()).unwrap();
     assert_eq!(
         kind(Authority::load(&certificate, &key)),
         2,
         "others may read the key"
     );
-    disk::write(&key, 0o600, &format!("\u{feff}{}", own.key())).unwrap();
+    disk::write(&key, 0o600, format!("\u{feff}{}", own.key())).unwrap();
     let taken = Authority::load(&certificate, &key).unwrap();
     let pki = Pki::init(&dir.path().join("pki"), &taken).unwrap();
     pki.issue(&request(Role::Viewer, "v", &[])).unwrap();
@@ -130,7 +131,7 @@ fn a_user_supplied_ca_is_accepted_only_if_it_is_valid() {
     drop(pki);
 
     let other = Authority::new().unwrap();
-    disk::write(&key, 0o600, &other.key()).unwrap();
+    disk::write(&key, 0o600, other.key()).unwrap();
     let mixed = Authority::load(&certificate, &key).unwrap();
     assert_eq!(kind(Pki::init(&dir.path().join("mixed"), &mixed)), 2);
     assert!(!dir.path().join("mixed").exists());

@@ -3,7 +3,7 @@
 
 use std::{
     io::{BufWriter, Write},
-    path::{Path, PathBuf},
+    path::PathBuf,
     time::Duration,
 };
 
@@ -13,6 +13,7 @@ use serde::Serialize;
 use vt_sql::value::{self, Inexact};
 
 use crate::{
+    disk,
     dump::quoted,
     failure::{Failure, Kind},
     global::Global,
@@ -80,14 +81,7 @@ struct Export<W> {
 
 pub async fn run(arguments: Arguments, global: &Global) -> anyhow::Result<()> {
     let (keyspace, path) = with_file(arguments.first, arguments.file, arguments.keyspace)?;
-    if path.symlink_metadata().is_ok() {
-        let failure = Failure::new(Kind::Refused, format!("{} already exists", path.display()));
-        return Err(failure.next("choose another file name").into());
-    }
-    // The file is readable only by its owner, and is renamed into place when complete.
-    let folder = path.parent().filter(|it| !it.as_os_str().is_empty());
-    let mut file = tempfile::NamedTempFile::new_in(folder.unwrap_or(Path::new(".")))
-        .with_context(|| format!("cannot create {}", path.display()))?;
+    let mut file = disk::new_output(&path)?;
     let login = login::login(&arguments.login, arguments.router.as_deref(), global)?;
     let mut export = Export {
         session: login::connect(&login, &keyspace, CONNECT_TIMEOUT).await?,

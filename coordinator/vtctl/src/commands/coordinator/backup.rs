@@ -1,13 +1,7 @@
 //! `vtctl coordinator backup` and `restore`: a copy of the topology in a file, whose integrity is checked whenever it
 //! is read.
 
-use std::{
-    fs::{self, File},
-    io::Write as _,
-    os::unix::fs::OpenOptionsExt as _,
-    path::Path,
-    time::Duration,
-};
+use std::{fs, path::Path, time::Duration};
 
 use anyhow::Context as _;
 use chrono::{DateTime, SecondsFormat, Utc};
@@ -25,6 +19,7 @@ use vt_tls::files::TlsFiles;
 
 use crate::{
     client::{dial, failure_of},
+    disk,
     failure::{Failure, Kind},
     global::Global,
     output,
@@ -85,7 +80,7 @@ pub async fn backup(global: &Global, file: &Path) -> anyhow::Result<()> {
             Ok(Ok(bytes)) => {
                 let backup =
                     Backup::from_bytes(&bytes).context("the coordinator sent an invalid backup")?;
-                write(file, &bytes)?;
+                disk::write(file, 0o600, &bytes)?;
                 let shown = BackupFile::new(file, &backup, bytes.len());
                 return output::print(global.output, &shown, BackupFile::text);
             }
@@ -116,26 +111,6 @@ async fn fetch(address: &str, tls: Option<&TlsFiles>) -> Result<Vec<u8>, Failure
         }
     }
     Ok(bytes)
-}
-
-/// Writes the file atomically, readable only by its owner.
-pub fn write(file: &Path, bytes: &[u8]) -> anyhow::Result<()> {
-    let mut name = file.as_os_str().to_owned();
-    name.push(".part");
-    let part = Path::new(&name);
-    let cannot = || format!("cannot write {}", part.display());
-    let mut options = File::options();
-    options.write(true).create(true).truncate(true).mode(0o600);
-    let mut out = options.open(part).with_context(cannot)?;
-    out.write_all(bytes).with_context(cannot)?;
-    out.sync_all().with_context(cannot)?;
-    fs::rename(part, file).with_context(|| format!("cannot write {}", file.display()))?;
-    let directory = file
-        .parent()
-        .filter(|parent| !parent.as_os_str().is_empty());
-    let directory = directory.unwrap_or(Path::new("."));
-    let synced = File::open(directory).and_then(|directory| directory.sync_all());
-    synced.with_context(|| format!("cannot flush {}", directory.display()))
 }
 
 fn read(file: &Path) -> anyhow::Result<(Vec<u8>, Backup)> {
@@ -223,7 +198,7 @@ mod tests {
             written_by: "1".to_owned(),
             state: vec![1, 2, 3],
         };
-        write(&file, &backup.to_bytes()).unwrap();
+        disk::write(&file, 0o600, backup.to_bytes()).unwrap();
         assert_eq!(read(&file).unwrap().1, backup);
         let mode = fs::metadata(&file).unwrap().permissions().mode();
         assert_eq!(mode & 0o777, 0o600);

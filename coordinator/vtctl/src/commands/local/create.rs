@@ -169,7 +169,7 @@ pub fn create(dir: &Path, arguments: Arguments, count: Option<u16>) -> anyhow::R
         ports
     });
     refuse_ports(ports::taken(all))?;
-    files::make_dir(dir)?;
+    crate::disk::make_dir(dir)?;
     files::write_all(&cluster)?;
     Ok(cluster)
 }

@@ -20,7 +20,7 @@ use self::{
 use crate::{
     failure::{Failure, Kind},
     global::{Global, named},
-    local::{cluster::Cluster, files},
+    local::cluster::Cluster,
     output,
     progress::Progress,
 };
@@ -83,7 +83,7 @@ pub async fn run(arguments: Arguments, global: &Global) -> anyhow::Result<()> {
         start,
     )
     .await?;
-    files::write(&dir.join(MARKER_FILE), 0o644, "")?;
+    crate::disk::write(&dir.join(MARKER_FILE), 0o644, "")?;
     result(&format!(
         "{} is the primary, with two semi-sync replicas",
         demo.primary().await?
@@ -201,7 +201,7 @@ fn result(text: &str) {
 async fn back_up(demo: &DemoCluster) -> anyhow::Result<()> {
     let store = demo.path("backups")?;
     let key = demo.path("config/backup.key")?;
-    files::make_dir(store.as_ref())?;
+    crate::disk::make_dir(store.as_ref())?;
     if !Path::new(&key).exists() {
         demo.vtctl(&["backup", "key", "new", &key]).await?;
     }

@@ -1,12 +1,6 @@
 //! `vtctl queries record`: reads the transactions of a keyspace from all routers, and writes them to a file.
 
-use std::{
-    collections::BTreeMap,
-    io::Write as _,
-    path::{Path, PathBuf},
-    pin::pin,
-    time::Duration,
-};
+use std::{collections::BTreeMap, io::Write as _, path::PathBuf, pin::pin, time::Duration};
 
 use anyhow::Context as _;
 use mysql_async::prelude::Queryable as _;
@@ -19,6 +13,7 @@ use tokio::{
 use vt_advisor::Recorder;
 
 use crate::{
+    disk,
     failure::{Failure, Kind},
     global::Global,
     keyspace_argument::with_file,
@@ -66,13 +61,7 @@ struct Recorded {
 
 pub async fn run(arguments: Arguments, global: &Global) -> anyhow::Result<()> {
     let (keyspace, path) = with_file(arguments.first, arguments.file, arguments.keyspace)?;
-    if path.symlink_metadata().is_ok() {
-        let failure = Failure::new(Kind::Refused, format!("{} already exists", path.display()));
-        return Err(failure.next("choose another file name").into());
-    }
-    let folder = path.parent().filter(|it| !it.as_os_str().is_empty());
-    let mut file = tempfile::NamedTempFile::new_in(folder.unwrap_or(Path::new(".")))
-        .with_context(|| format!("cannot create {}", path.display()))?;
+    let mut file = disk::new_output(&path)?;
     let (login, routers) = routers::find(&arguments.routers, global).await?;
     let (sender, answers) = mpsc::channel(QUEUE_LENGTH);
     let mut readers = JoinSet::new();

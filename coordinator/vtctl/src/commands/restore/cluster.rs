@@ -92,7 +92,7 @@ pub async fn run(it: Arguments, global: &Global) -> anyhow::Result<()> {
             "{} already exists: choose another file name",
             file.display()
         );
-        topology::write(file, &bytes)?;
+        crate::disk::write(file, 0o600, &bytes)?;
         return topology::verify(global, file);
     }
     let (mut outcome, mut ids) = (RestoreSummary::default(), Vec::new());

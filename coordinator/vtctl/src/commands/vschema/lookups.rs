@@ -5,7 +5,9 @@ use vt_planner::sharding::{CheckedTable, Column, LookupCheck};
 use vt_vschema::{CompiledKeyspace, Keyspace};
 
 use self::{report::Report, scan::Scan};
-use super::tables::{TableReader, name};
+use vt_sql::splice::quoted_name;
+
+use super::tables::TableReader;
 use crate::{
     client::Client,
     failure::{Failure, Kind},
@@ -80,11 +82,11 @@ impl Layout {
     async fn table(&self, login: &Login, table: &str) -> anyhow::Result<CheckedTable> {
         let mut reader = TableReader::open(login, &self.keyspace).await?;
         let columns = reader
-            .rows(&format!("SHOW FULL COLUMNS FROM {}", name(table)))
+            .rows(&format!("SHOW FULL COLUMNS FROM {}", quoted_name(table)))
             .await?;
         // SHOW INDEX lists the primary key first, so it is preferred as the key that identifies rows.
         let parts = reader
-            .texts::<10>(&format!("SHOW INDEX FROM {}", name(table)))
+            .texts::<10>(&format!("SHOW INDEX FROM {}", quoted_name(table)))
             .await?;
         let identifies = |[_, non_unique, _, _, column, .., nullable]: &[String; 10]| {
             non_unique == "0" && !column.is_empty() && nullable.is_empty()

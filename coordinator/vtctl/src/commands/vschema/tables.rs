@@ -6,7 +6,7 @@ use anyhow::Context as _;
 use mysql_async::{Conn, Row, prelude::Queryable as _};
 use vt_advisor::{ForeignKey, Index, Schema, Spread, Table, can_shard_by};
 use vt_planner::sharding::Column;
-use vt_sql::splice::quoted;
+use vt_sql::splice::quoted_name;
 
 use crate::{
     local::login::Login,
@@ -27,10 +27,6 @@ pub(super) struct TableReader {
 
 fn text(field: Option<&Option<Vec<u8>>>) -> String {
     String::from_utf8_lossy(field.and_then(Option::as_deref).unwrap_or_default()).into_owned()
-}
-
-pub(super) fn name(name: &str) -> String {
-    String::from_utf8_lossy(&quoted(name.as_bytes())).into_owned()
 }
 
 pub async fn read(login: &Login, keyspace: &str) -> anyhow::Result<Schema> {
@@ -116,7 +112,7 @@ impl TableReader {
     }
 
     async fn table(&mut self, table: &mut Table, estimated_rows: u64) -> anyhow::Result<()> {
-        let own = name(&table.name);
+        let own = quoted_name(&table.name);
         let columns = self.rows(&format!("SHOW FULL COLUMNS FROM {own}")).await?;
         table.columns = columns.into_iter().filter_map(Column::of_shown).collect();
         let parts = self.texts::<8>(&format!("SHOW INDEX FROM {own}")).await?;
@@ -161,12 +157,12 @@ impl TableReader {
         let columns = Vec::from_iter(table.columns.iter().filter(|it| can_shard_by(it)));
         let items = columns
             .iter()
-            .map(|it| format!("CRC32({}), ", name(&it.name)));
+            .map(|it| format!("CRC32({}), ", quoted_name(&it.name)));
         // The server's figure for the size may be a day old. InnoDB adds about 20 bytes to a row.
         let sizes = table
             .columns
             .iter()
-            .map(|it| format!("IFNULL(LENGTH({}), 0) + ", name(&it.name)));
+            .map(|it| format!("IFNULL(LENGTH({}), 0) + ", quoted_name(&it.name)));
         let share = match rows {
             ..=SCANNED_ROWS_MAX => SAMPLE_ROWS as f64 / rows.max(1) as f64,
             _ => 1.0,
@@ -175,7 +171,7 @@ impl TableReader {
             "SELECT {}{}20 FROM {} WHERE RAND() < {share} LIMIT {}",
             String::from_iter(items),
             String::from_iter(sizes),
-            name(&table.name),
+            quoted_name(&table.name),
             2 * SAMPLE_ROWS
         );
         let sample = self.rows(&sql).await?;

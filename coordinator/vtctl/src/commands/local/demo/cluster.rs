@@ -23,7 +23,7 @@ use crate::{
     },
     failure::{Failure, Kind},
     fetch::fetch_set,
-    local::{cluster::Cluster, files, guard, login::Login},
+    local::{cluster::Cluster, guard, login::Login},
     views::replica_set::ReplicaSet,
     writer::{self, Writers},
 };
@@ -162,7 +162,7 @@ impl DemoCluster {
             return Ok(Sharding::default());
         }
         let file = self.path(&format!("examples/{keyspace}-vschema.json"))?;
-        files::write(file.as_ref(), 0o644, vschema)?;
+        crate::disk::write(file.as_ref(), 0o644, vschema)?;
         let shard = [
             "keyspace",
             "shard",

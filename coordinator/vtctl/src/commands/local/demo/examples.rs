@@ -1,7 +1,6 @@
 //! The manual's example keyspaces, built into the program so that the demo needs no checkout.
 
 use super::cluster::DemoCluster;
-use crate::local::files;
 
 pub struct Example {
     keyspace: &'static str,
@@ -42,14 +41,14 @@ impl Example {
         }
         let create = ["keyspace", "create", keyspace, "--replica-set", "main"];
         demo.vtctl(&create).await?;
-        files::make_dir(demo.path("examples")?.as_ref())?;
+        crate::disk::make_dir(demo.path("examples")?.as_ref())?;
         for (command, ending, text) in [
             ("vschema", "json", self.vschema),
             ("schema", "sql", Some(self.schema)),
         ] {
             let Some(text) = text else { continue };
             let file = demo.path(&format!("examples/{keyspace}-{command}.{ending}"))?;
-            files::write(file.as_ref(), 0o644, text)?;
+            crate::disk::write(file.as_ref(), 0o644, text)?;
             demo.vtctl(&[command, "apply", "--keyspace", keyspace, &file])
                 .await?;
         }
