@@ -89,7 +89,7 @@ mod tests {
     }
 
     #[test]
-    fn other_statements_of_a_multi_statement_query_are_unchanged() {
+    fn only_the_last_statement_of_a_query_gets_its_engine_replaced_by_innodb() {
         let first = "ALTER TABLE u ROW_FORMAT=FIXED; UPDATE u SET engine = 'MyISAM';";
         let sql = format!("{first}ALTER TABLE t ENGINE=MyISAM");
         let text = with_innodb(sql.as_bytes(), &LexOptions::default()).unwrap();

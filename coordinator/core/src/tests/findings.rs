@@ -330,7 +330,7 @@ fn an_agent_may_restart_unless_another_tablet_is_down() {
 }
 
 #[test]
-fn while_a_tablet_is_drained_no_other_in_its_replica_set_may_stop_or_be_drained_exclusively() {
+fn while_a_tablet_is_drained_no_other_in_its_replica_set_may_stop_or_start_a_one_at_a_time_drain() {
     let mut stage = Stage::stable_in(format::DRAINS);
     let drain = |stage: &Stage, index| {
         intent::check_exclusive_drain(stage.core.state(), &[alias(index)])?;

@@ -59,8 +59,8 @@ impl Leftovers {
         Ok(())
     }
 
-    /// Records that the `old` entries' values pass to other rows. Returns the UPDATE `marking` if it must run: other
-    /// sessions still see an old row, which would lose its entry if only the lookup's transaction committed.
+    /// Records that new rows take the lookup values of rows that this transaction removed. Returns `marking`, the UPDATE
+    /// that points those entries at every shard, if it is needed for other sessions to find the old rows until the commit.
     pub fn take_over<'m>(
         &mut self,
         old: &Entries,
