@@ -81,6 +81,16 @@ def what_cannot_move_is_refused_and_a_foreign_write_is_found(stage: Stage) -> No
     with fails("has stopped"):
         move.do("switch")
     move.finish("cancel")
+    shop.run("CREATE TABLE named (id INT PRIMARY KEY, e ENUM('', 'a'), s SET('', 'a'))", "INSERT INTO named VALUES (1, 1, 1)")
+    for column in ("e", "s"):
+        move = stage.move(shop.name, SECOND, COPY)
+        move.wait("ready")
+        # The text of the value stays the same.
+        stage.admin(cluster.primary(SECOND)).run("SET sql_mode = ''", f"UPDATE {shop.name}.named SET {column} = 0")
+        with fails("table named, row id = 1"):
+            move.do("diff")
+        move.finish("cancel")
+    shop.run("DROP TABLE named")
     move = stage.move(shop.name, SECOND, COPY)
     move.wait("ready")
     stage.admin(cluster.primary(SECOND)).run(f"DELETE FROM {shop.name}.item WHERE id = 100")

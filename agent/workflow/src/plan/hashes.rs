@@ -22,6 +22,8 @@ fn exact(column: &Column) -> String {
         _ if kind == "timestamp" => format!("UNIX_TIMESTAMP({name})"),
         // Cast to DOUBLE, because MySQL converts a FLOAT to text with only six significant digits.
         ColumnKind::Float => format!("CAST({name} AS DOUBLE)"),
+        // Different values of an ENUM or SET can have the same text, such as the member '' and the error value.
+        ColumnKind::Named => format!("CAST({name} AS UNSIGNED)"),
         _ if is_long => format!("SHA2({name}, 224)"),
         _ => name,
     }
