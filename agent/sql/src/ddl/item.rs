@@ -148,7 +148,7 @@ impl ColumnDefinition {
             type_name: String::from_utf8_lossy(&words.name(1)).into_owned(),
             size: size_after(words, 1),
             is_unsigned: find("UNSIGNED ZEROFILL").is_some(),
-            encoding: Encoding::read(attributes),
+            encoding: Encoding::of_column(attributes),
             default,
             is_generated: find("AS").is_some(),
             has_on_update: find("UPDATE").is_some(),
@@ -161,6 +161,21 @@ impl ColumnDefinition {
 }
 
 impl Encoding {
+    /// In a column's definition, the attributes ASCII, UNICODE and BYTE also select a character set.
+    fn of_column(words: Words<'_>) -> Self {
+        let short_form = |at: usize| {
+            let forms = [("ASCII", "latin1"), ("UNICODE", "ucs2"), ("BYTE", "binary")];
+            let (_, charset) = forms.into_iter().find(|it| words.is(at, it.0))?;
+            let (span, bytes) = (words.items[at].span, charset.into());
+            (!words.is(at.wrapping_sub(1), "CONSTRAINT")).then_some(Name { span, bytes })
+        };
+        let mut encoding = Self::read(words);
+        encoding.charset = encoding
+            .charset
+            .or_else(|| words.outermost().find_map(short_form));
+        encoding
+    }
+
     pub(super) fn read(words: Words<'_>) -> Self {
         let last = |wanted| {
             words

@@ -137,6 +137,10 @@ fn column_attributes_are_not_confused_with_keywords_in_comments_checks_or_refere
         ("c INT AS (a + 1) STORED", "generated"),
         ("c TIMESTAMP ON UPDATE NOW()", "updated"),
         ("c SET('a') CHARACTER SET latin1", "charset"),
+        ("c VARCHAR(9) BYTE", "charset"),
+        ("c CHAR ASCII NOT NULL", "charset"),
+        ("c TEXT BINARY UNICODE", "charset"),
+        ("c TEXT CONSTRAINT ascii CHECK (ASCII(c)) AFTER byte", ""),
         (
             "c INT COMMENT 'UNIQUE' CHECK (CAST(c AS UNSIGNED)) AFTER auto_increment",
             "",
