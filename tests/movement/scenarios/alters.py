@@ -142,6 +142,25 @@ def a_new_unique_key_is_checked_over_all_shards(stage: Stage) -> None:
         for option in ("--postpone", "--strategy=direct"):
             with fails("Duplicate entry"):
                 stage.apply(name, alter, option)
+        for renaming in ("CHANGE mail post VARCHAR(9) UNIQUE", "RENAME COLUMN mail TO post, ADD UNIQUE (post)"):
+            with fails("(1062,"):
+                stage.application(name).run(f"ALTER TABLE t {renaming}")
+            with fails("Duplicate entry"):
+                stage.apply(name, f"ALTER TABLE t {renaming}", "--strategy=direct")
+        other = stage.application(name)
+        for clause, is_unchecked in [
+            ("ADD UNIQUE u ((LOWER(mail)))", True),
+            ("ADD c INT AS (id + 1), ADD UNIQUE u (c)", True),
+            ("ADD UNIQUE u (id, (LOWER(mail)))", False),
+            ("ADD d INT DEFAULT NULL, ADD UNIQUE u (d, mail)", False),
+        ]:
+            other.run(f"ALTER TABLE t {clause}")
+            equal("could not check" in str(other.rows("SHOW WARNINGS")), is_unchecked, f"a warning after {clause}")
+            other.run("ALTER TABLE t DROP KEY u")
+        other.run("ALTER TABLE t DROP c, DROP d")
+        other.run("CREATE TABLE child (id INT PRIMARY KEY, parent INT)", "ALTER VSCHEMA ON child ADD VINDEX hash(id)")
+        with fails("may be in different shards"):
+            stage.apply(name, "ALTER TABLE child ADD FOREIGN KEY (parent) REFERENCES t (id)", "--strategy=direct")
         session.run("DELETE FROM t WHERE id = 4", alter, "INSERT INTO t VALUES (4, 'same')")
         workflow = Workflow(stage.cluster, f"{name}.t", sets)
         with fails("Duplicate entry"):

@@ -28,8 +28,8 @@ pub struct Changes {
     pub tables: Vec<Vec<u8>>,
     /// Renamed tables, as pairs of the name before and the name after the whole statement.
     pub renames: Vec<(Vec<u8>, Vec<u8>)>,
-    /// The unique keys that the statement adds, except those on expressions.
-    pub unique_keys: Vec<Vec<KeyPart>>,
+    /// The unique keys that the statement adds. A part is `None` if it is an expression.
+    pub unique_keys: Vec<Vec<Option<KeyPart>>>,
     /// The value of the table option `AUTO_INCREMENT = n`.
     pub next_id: Option<u64>,
     /// Whether the statement is DROP TABLE.
@@ -202,9 +202,9 @@ impl Changes {
                 is_unique,
                 parts,
             } => {
-                let parts: Option<Vec<KeyPart>> = parts.iter().cloned().collect();
                 self.unique_keys
-                    .extend(parts.clone().filter(|it| *is_unique && !it.is_empty()));
+                    .extend((*is_unique && !parts.is_empty()).then(|| parts.clone()));
+                let parts: Option<Vec<KeyPart>> = parts.iter().cloned().collect();
                 let first = parts.and_then(|it| Some(it.first()?.column.clone()));
                 (!is_primary).then(|| first.unwrap_or("functional_index".to_owned()))
             }
@@ -215,10 +215,9 @@ impl Changes {
 
     fn add_column(&mut self, column: &ColumnDefinition) {
         if column.is_key {
-            self.unique_keys.push(vec![KeyPart {
-                column: column.name.lowercase(),
-                prefix: None,
-            }]);
+            let (column, prefix) = (column.name.lowercase(), None);
+            self.unique_keys
+                .push(vec![Some(KeyPart { column, prefix })]);
         }
         // MySQL 9 enforces a foreign key that is declared on its column.
         self.cascades
@@ -299,16 +298,14 @@ mod tests {
         let changes = read(
             "ALTER TABLE t ADD CONSTRAINT u UNIQUE (A, b(7) DESC), ADD UNIQUE KEY ((a + 1)), ADD KEY (c), MODIFY d INT UNIQUE, AUTO_INCREMENT = 50",
         );
-        let part = |column: &str, prefix| KeyPart {
-            column: column.to_owned(),
-            prefix,
+        let part = |column: &str, prefix| {
+            let column = column.to_owned();
+            Some(KeyPart { column, prefix })
         };
+        let first = vec![part("a", None), part("b", Some(7))];
         assert_eq!(
             changes.unique_keys,
-            [
-                vec![part("a", None), part("b", Some(7))],
-                vec![part("d", None)]
-            ]
+            [first, vec![None], vec![part("d", None)]]
         );
         assert_eq!(changes.next_id, Some(50));
         assert!(changes.is_done_by("c_2") && !changes.is_done_by("u"));

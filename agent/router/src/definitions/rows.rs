@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use tokio::time::Instant;
-use vt_planner::ddl::{Changes, KeyPart, TableFacts, Verb};
+use vt_planner::ddl::{Changes, KeyPart, TableFacts, UniqueCheck, Verb, is_within_shard};
 use vt_planner::sharding::ColumnKind;
 use vt_proto::workflow::DUPLICATE_MARK;
 use vt_sql::{LexOptions, ddl::Divergence, splice::quoted_name};
@@ -103,16 +103,20 @@ impl Inspector<'_> {
         else {
             return Ok(warnings);
         };
-        for key in &changes.unique_keys {
-            let has = |column: &String| {
-                key.iter()
-                    .any(|it| it.column == *column && it.prefix.is_none())
-            };
-            if vindex.columns.iter().all(has) {
+        for check in changes.unique_checks(Some(vindex)) {
+            if matches!(&check, UniqueCheck::Search(key) if is_within_shard(key.iter(), vindex)) {
                 continue;
             }
             let facts = self.facts(name).await?;
-            let Some(hash) = key_hash(&facts, key).filter(|_| facts.filled_shards.len() > 1) else {
+            let key = match check {
+                _ if facts.filled_shards.len() < 2 => continue,
+                UniqueCheck::Search(key) => key,
+                UniqueCheck::Warn(text) => {
+                    warnings.push(text.to_owned());
+                    continue;
+                }
+            };
+            let Some(hash) = key_hash(&facts, &key) else {
                 continue;
             };
             let columns = Vec::from_iter(key.iter().map(|it| it.column.as_str())).join(", ");

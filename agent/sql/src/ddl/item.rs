@@ -40,8 +40,10 @@ pub struct ColumnDefinition {
     pub has_on_update: bool,
     /// Whether the column is AUTO_INCREMENT or SERIAL.
     pub is_numbered: bool,
-    /// Whether the column definition says UNIQUE or PRIMARY KEY.
+    /// Whether the column definition says UNIQUE, PRIMARY KEY or SERIAL.
     pub is_key: bool,
+    /// Whether existing rows certainly get NULL if the column is added.
+    pub starts_as_null: bool,
     /// A REFERENCES clause in the column definition. MySQL 8 accepts this form of foreign key, and ignores it.
     pub references: Option<ForeignKey>,
 }
@@ -144,6 +146,7 @@ impl ColumnDefinition {
             let is_call = value.items.first()?.kind == TokenKind::Word && value.symbol(1) == b'(';
             Some(value.part(0..value.after(usize::from(is_call))).span())
         });
+        let is_serial = words.is(1, "SERIAL") || find("SERIAL").is_some();
         Some(Box::new(Self {
             type_name: String::from_utf8_lossy(&words.name(1)).into_owned(),
             size: size_after(words, 1),
@@ -152,8 +155,11 @@ impl ColumnDefinition {
             default,
             is_generated: find("AS").is_some(),
             has_on_update: find("UPDATE").is_some(),
-            is_numbered: words.is(1, "SERIAL") || find("AUTO_INCREMENT SERIAL").is_some(),
-            is_key: find("UNIQUE PRIMARY KEY").is_some(),
+            is_numbered: is_serial || find("AUTO_INCREMENT").is_some(),
+            is_key: is_serial || find("UNIQUE PRIMARY KEY").is_some(),
+            starts_as_null: !is_serial
+                && find("AS NOT PRIMARY KEY AUTO_INCREMENT").is_none()
+                && find("DEFAULT").is_none_or(|at| attributes.is(at + 1, "NULL")),
             references: ForeignKey::read(vec![name.lowercase()], words.rest(end)),
             name,
         }))

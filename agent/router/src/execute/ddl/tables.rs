@@ -5,7 +5,7 @@ use std::rc::Rc;
 
 use tokio::time::sleep;
 use vt_interpreter::{Changes, Servers};
-use vt_planner::ddl::{self, Definition, KeyPart, TableFacts, Verb};
+use vt_planner::ddl::{self, Definition, KeyPart, TableFacts, UniqueCheck, Verb};
 use vt_planner::sharding::{
     Plan, Refusal, Route, Sequence, SequenceKind, Shard, StepKind, WriteStep,
 };
@@ -97,8 +97,12 @@ impl<'a> DdlRun<'_, 'a> {
         }
         let mut total = Changes::default();
         for facts in all.iter().filter(|it| !it.filled_shards.is_empty()) {
-            for key in &changes.unique_keys {
-                total.add(self.check_unique(facts, key).await?);
+            let entry = tables.vschema.table(&facts.name);
+            for check in changes.unique_checks(entry.and_then(|it| it.primary())) {
+                total.add(match check {
+                    UniqueCheck::Search(key) => self.check_unique(facts, &key).await?,
+                    UniqueCheck::Warn(text) => warning(text),
+                });
             }
         }
         self.change_vschema(&renaming.before).await?;
