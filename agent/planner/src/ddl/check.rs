@@ -8,6 +8,7 @@ use vt_sql::{
 use vt_vschema::{CompiledKeyspace, CompiledTable, TableKind, TableVindex};
 
 use super::changes::{Cascade, Changes, Verb, assigned_by_trigger, collation};
+use super::foreign;
 use super::functions::varying_call;
 use super::proof::Proof;
 use crate::sharding::{Column, ColumnKind, Keys, UniqueKey};
@@ -69,6 +70,8 @@ pub fn check_statement(
     let Some(entry) = vschema.table(&facts.name).filter(|_| !exists) else {
         return Ok(());
     };
+    let foreign_keys = changes.actions.iter().flat_map(Action::foreign_keys);
+    foreign::check(foreign_keys, &facts.name, vschema)?;
     check_trigger(
         facts,
         entry,
@@ -494,6 +497,7 @@ mod tests {
             "ALTER TABLE member ADD FOREIGN KEY (id) REFERENCES plain (id) ON DELETE CASCADE",
             "ALTER TABLE plain ADD FOREIGN KEY (id) REFERENCES land (id) ON UPDATE CASCADE",
             "ALTER TABLE member TRUNCATE PARTITION p",
+            "CREATE TABLE plain (id INT, parent INT REFERENCES member (id))",
             "ALTER TABLE plain EXCHANGE PARTITION p WITH TABLE other",
             "CREATE TRIGGER g BEFORE UPDATE ON member FOR EACH ROW BEGIN DO 1; SET NEW.mail = TRIM(NEW.mail); END",
             "CREATE TRIGGER g BEFORE INSERT ON plain FOR EACH ROW SET NEW.serial = 7",

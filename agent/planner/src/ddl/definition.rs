@@ -68,7 +68,7 @@ impl<'a> Definition<'a> {
             _ => ddl.targets(),
         };
         if let Some(child) = tables.first() {
-            foreign::check(&ddl, &child.name.bytes, vschema).or_else(refuse)?;
+            foreign::check(ddl.foreign_keys(), &child.name.bytes, vschema).or_else(refuse)?;
         }
         let source = ddl.query.as_ref().map(|query| Source {
             query: query.span,

@@ -1,26 +1,30 @@
 //! Checks foreign keys in a sharded keyspace. MySQL enforces them only within one shard, so parent and child row must
 //! be in the same shard: the key must include the sharding columns, or the parent must be a reference table.
 
-use vt_sql::{LexOptions, ddl::DdlStatement};
+use vt_sql::{
+    LexOptions,
+    ddl::{DdlStatement, ForeignKey},
+};
 use vt_vschema::{CompiledKeyspace, CompiledTable, ForeignKeyMode, TableKind};
 
 /// Pairs of a foreign key's column and the parent table's column that it refers to.
 type KeyColumns = [(String, String)];
 
 /// Refuses a table's foreign keys if child and parent rows could be in different shards.
-pub fn check(
-    statement: &DdlStatement<'_>,
+pub fn check<'a>(
+    mut keys: impl Iterator<Item = &'a ForeignKey>,
     child: &[u8],
     vschema: &CompiledKeyspace,
 ) -> Result<(), String> {
-    statement.foreign_keys().try_for_each(|key| {
-        let columns = key.columns.iter().cloned().zip(key.parent_columns.clone());
-        check_foreign_key(
-            child,
-            &key.parent.name.bytes,
-            &Vec::from_iter(columns),
-            vschema,
-        )
+    keys.try_for_each(|key| {
+        let columns = Vec::from_iter(key.columns.iter().cloned().zip(key.parent_columns.clone()));
+        let advice = if columns.is_empty() {
+            ". The parent's columns must be named after REFERENCES"
+        } else {
+            ""
+        };
+        check_foreign_key(child, &key.parent.name.bytes, &columns, vschema)
+            .map_err(|it| it + advice)
     })
 }
 
@@ -32,7 +36,7 @@ pub fn check_foreign_keys(
 ) -> Result<(), String> {
     let sql = format!("CREATE TABLE t ({sql})");
     let statement = DdlStatement::parse(sql.as_bytes(), &LexOptions::default());
-    check(&statement, child.as_bytes(), vschema)
+    check(statement.foreign_keys(), child.as_bytes(), vschema)
 }
 
 pub fn check_foreign_key(
