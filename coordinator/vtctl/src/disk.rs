@@ -1,14 +1,14 @@
 //! Writes vtctl's files, so that a reader never sees a partial one, also after a crash.
 
 use std::{
-    fs::{self, DirBuilder, File},
+    fs::{DirBuilder, File, Permissions},
     io::Write as _,
-    os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _},
+    os::unix::fs::{DirBuilderExt as _, PermissionsExt as _},
     path::Path,
 };
 
 use anyhow::Context as _;
-use tempfile::NamedTempFile;
+use tempfile::{Builder, NamedTempFile};
 
 use crate::failure::{Failure, Kind};
 
@@ -20,19 +20,13 @@ pub fn make_dir(path: &Path) -> anyhow::Result<()> {
 
 /// Writes or replaces a file atomically, and syncs it and its directory.
 pub fn write(path: &Path, mode: u32, content: impl AsRef<[u8]>) -> anyhow::Result<()> {
-    let part = path.with_added_extension("part");
-    // A crash may have left this file, perhaps with another mode.
-    let _ = fs::remove_file(&part);
     let write = || {
-        let mut options = File::options();
-        let mut file = options
-            .write(true)
-            .create_new(true)
-            .mode(mode)
-            .open(&part)?;
+        let mut file = Builder::new()
+            .permissions(Permissions::from_mode(mode))
+            .tempfile_in(directory_of(path))?;
         file.write_all(content.as_ref())?;
-        file.sync_all()?;
-        fs::rename(&part, path)?;
+        file.as_file().sync_all()?;
+        file.persist(path)?;
         File::open(directory_of(path))?.sync_all()
     };
     write().with_context(|| format!("cannot write {}", path.display()))

@@ -36,7 +36,7 @@ pub(super) fn check_restores(state: &State, moved: &Move) -> Result<(), Refusal>
 /// Refuses an action that is not possible in the current state of a move. Other workflows always pass.
 pub(super) fn check_action(workflow: &Workflow, action: Action) -> Result<(), String> {
     if action == Action::Diff && !workflow.switches.is_empty() {
-        return Err("has switched, and the copy that it has left behind no longer changes, so there is nothing to compare".to_owned());
+        return Err("has switched at least once, and the copy that it has left behind no longer changes, so there is nothing to compare".to_owned());
     }
     Ok(())
 }

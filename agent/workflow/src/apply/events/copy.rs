@@ -198,7 +198,8 @@ impl TableCopier<'_> {
         }
         Err(Error::Stop(format!(
             "a copy would change the generated columns of table {table}, which depend on the time zone: cancel the workflow, \
-             and move it by a clone. A copy needs one zone on both replica sets, and all rows written in that zone or all in UTC"
+             and move it by a clone. A copy needs one zone on both replica sets, all rows written in that zone or all in UTC, \
+             and no TIMESTAMP in the hour that repeats when daylight saving time ends"
         )))
     }
 
