@@ -20,7 +20,7 @@ use vt_planner::sharding::Refusal;
 use vt_proto::routing::RoutingSnapshot;
 use vt_proto::wire::agent_request::What;
 use vt_proto::wire::{AgentRequest, AlterVschema, DefinitionCheck, TablesChanged, Verdict};
-use vt_sql::{LexOptions, splice::quoted};
+use vt_sql::{LexOptions, splice::quoted_name};
 use vt_vschema::{CompiledKeyspace, CompiledTable, Keyspace, OWN_LOOKUP_SUFFIX};
 
 pub use self::facts::Inspector;
@@ -84,7 +84,7 @@ impl Inspector<'_> {
         let Some(column) = entry.and_then(|it| newly_numbered(changes, it, facts)) else {
             return Ok(());
         };
-        let column = String::from_utf8_lossy(&quoted(column.as_bytes())).into_owned();
+        let column = quoted_name(&column);
         if self
             .has_row(facts, &format!("{column} IS NULL OR {column} = 0"))
             .await?

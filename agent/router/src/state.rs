@@ -29,8 +29,7 @@ use super::observe::processlist::{KeptFor, Process, Slot};
 use super::pool::bucket::Bucket;
 use super::pool::connection::Connection;
 use super::pool::insert_id::LastInsertId;
-use super::pool::place::ServerPlace;
-use super::pool::place::Target;
+use super::pool::place::{ServerPlace, Target};
 use super::pool::settings::Settings;
 
 pub use database::{Database, Role, SYSTEM_SCHEMAS, parse_database};

@@ -8,7 +8,6 @@ use std::{
     time::Duration,
 };
 
-use chrono::Utc;
 use tokio::{
     sync::Mutex,
     time::{Instant, MissedTickBehavior, interval},
@@ -20,6 +19,7 @@ use vt_proto::wire::{
     ActivityView, AgentAnswers, BusySession, EndSession, Inspect, KeyspaceLoad, KillSessionRequest,
     LogFile, RouterLoad, SessionFate, StatementKind, agent_request::What,
 };
+use vt_store::now_ms;
 
 use super::{lock_graph, routers::Routers};
 use crate::{
@@ -46,10 +46,6 @@ pub struct Survey {
     load: CachedActivity,
     recent: CachedActivity,
     since_start: CachedActivity,
-}
-
-fn unix_ms() -> u64 {
-    Utc::now().timestamp_millis().unsigned_abs()
 }
 
 impl Survey {
@@ -87,9 +83,9 @@ impl Survey {
             host: true,
             ..Inspect::default()
         };
-        let asked_ms = unix_ms();
+        let asked_ms = now_ms();
         let mut answers = self.routers.ask(What::Inspect(wanted), |_| true).await;
-        let between_unix_ms = (asked_ms, unix_ms());
+        let between_unix_ms = (asked_ms, now_ms());
         let late = BTreeSet::from_iter(&answers.silent);
         let mut hosts = monitor.hosts();
         // A host that answers late keeps its old facts, so that its findings do not disappear.

@@ -87,7 +87,7 @@ impl Fetch {
 
     /// The name of a DATE, DATETIME or TIMESTAMP column of the fetched rows, if there is one.
     pub fn date_column(&self) -> Option<&str> {
-        let mut dates = self.columns.iter().filter(|it| shipment::is_date(it));
+        let mut dates = self.columns.iter().filter(|it| it.is_date());
         dates.next().map(|it| it.name.as_str())
     }
 

@@ -2,7 +2,7 @@
 
 use vt_planner::ddl::{Proof, TableFacts};
 use vt_planner::sharding::Shard;
-use vt_sql::splice::{qualified, quoted};
+use vt_sql::splice::{qualified, quoted_name};
 use vt_vschema::{CompiledTable, TableVindex, vindex::KeyspaceId};
 
 use super::Inspector;
@@ -43,7 +43,7 @@ impl Inspector<'_> {
         reads_last: bool,
     ) -> Result<bool, Failure> {
         // Also sample the largest key: an order-preserving vindex may place the first rows correctly, but not the last.
-        let first = String::from_utf8_lossy(&quoted(vindex.columns[0].as_bytes())).into_owned();
+        let first = quoted_name(&vindex.columns[0]);
         let orders = [
             format!("LIMIT {SAMPLE_ROWS}"),
             format!("ORDER BY {first} DESC LIMIT 1"),
@@ -146,7 +146,7 @@ impl Inspector<'_> {
         facts: &TableFacts,
         vindex: &TableVindex,
     ) -> Result<bool, Failure> {
-        let column = String::from_utf8_lossy(&quoted(vindex.columns[0].as_bytes())).into_owned();
+        let column = quoted_name(&vindex.columns[0]);
         Ok(!self
             .has_row(facts, &format!("{column} IS NOT NULL"))
             .await?)

@@ -13,8 +13,7 @@ use vt_proto::wire::{
     WorkflowAction as Action, WorkflowAnswer, WorkflowQuestion, WorkflowView, agent_request,
     start_workflow_request, workflow::Kind, workflow_question::What,
 };
-use vt_proto::workflow::WorkflowState;
-use vt_proto::workflow::{DUPLICATE_MARK, UNVERIFIED};
+use vt_proto::workflow::{DUPLICATE_MARK, UNVERIFIED, WorkflowState};
 use vt_sql::ddl::AlterSettings;
 use vt_wire::error_code::UNKNOWN_ERROR;
 use vt_wire::result_set::Column;

@@ -5,8 +5,7 @@ use std::collections::BTreeSet;
 use vt_planner::vitess::{self, Command, Like, Rows, Vexplain};
 use vt_proto::routing::{RoutingSnapshot, ServingState};
 use vt_proto::topology::TabletKind;
-use vt_proto::user::Rights;
-use vt_proto::user::User;
+use vt_proto::user::{Rights, User};
 use vt_vschema::Keyspace;
 
 use super::LocalReply;

@@ -3,7 +3,7 @@
 
 use vt_planner::sharding::{Column, ColumnKind};
 
-use super::table::{has_same_type, is_date, is_integer, quoted};
+use super::table::{has_same_type, is_integer, quoted};
 
 /// The `at`-th number, counted from 1, in a column type such as `decimal(10,2)`.
 fn size(column: &Column, at: usize) -> Option<u32> {
@@ -35,7 +35,7 @@ pub fn unrounded(from: &Column, to: &Column) -> Option<String> {
     let exact = match to.kind {
         _ if !from.kind.is_string() => value.clone(),
         ColumnKind::Time => format!("CAST({value} AS TIME(6))"),
-        _ if is_date(to) => format!("CAST({value} AS DATETIME(6))"),
+        _ if to.is_date() => format!("CAST({value} AS DATETIME(6))"),
         _ => format!("CAST({value} AS DECIMAL(65, 30))"),
     };
     let stored = stored(from, to, &exact)?;
@@ -87,8 +87,8 @@ fn stored(from: &Column, to: &Column, value: &str) -> Option<String> {
                 ),
             }
         }
-        ColumnKind::Date if is_text || is_date(from) => format!("CAST({value} AS DATE)"),
-        ColumnKind::DateTime if is_text || is_date(from) => {
+        ColumnKind::Date if is_text || from.is_date() => format!("CAST({value} AS DATE)"),
+        ColumnKind::DateTime if is_text || from.is_date() => {
             format!("CAST({value} AS DATETIME({}))", digits(1))
         }
         ColumnKind::Time if is_text || from.kind == ColumnKind::Time => {

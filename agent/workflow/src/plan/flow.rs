@@ -10,7 +10,7 @@ use vt_vschema::{TableVindex, vindex::KeyspaceId};
 use super::environment::Environment;
 use super::exact::unrounded;
 use super::key::{Key, RowKey};
-use super::table::{Name, Table, is_date, is_integer, joined, quoted, type_name};
+use super::table::{Name, Table, is_integer, joined, quoted, type_name};
 
 #[derive(Clone, Debug)]
 pub struct Flow {
@@ -208,10 +208,10 @@ impl Flow {
     /// Whether the copy creates dates from other types or defaults. The environment's date rules then apply, as in
     /// ALTER TABLE. Otherwise zero and invalid dates are allowed, so that existing ones can be copied.
     pub fn makes_dates(&self) -> bool {
-        let fills_zero = |it: &Column| is_date(it) && needs_value(it) && !self.is_exact;
+        let fills_zero = |it: &Column| it.is_date() && needs_value(it) && !self.is_exact;
         self.copied
             .iter()
-            .any(|(from, to)| is_date(to) && !is_date(from))
+            .any(|(from, to)| to.is_date() && !from.is_date())
             || self.extra.iter().any(fills_zero)
     }
 

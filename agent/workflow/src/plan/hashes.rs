@@ -4,7 +4,7 @@ use vt_planner::sharding::{Column, ColumnKind};
 use vt_sql::base_table::NOT_A_VIEW;
 
 use super::flow::{Flow, without_default};
-use super::table::{Name, has_same_type, is_date, is_integer, joined, quoted, type_name};
+use super::table::{Name, has_same_type, is_integer, joined, quoted, type_name};
 
 /// The column, in the table of [`Flow::convert`], for the hash of the source values that a row was converted from.
 pub const SOURCE_HASH: &str = "`vitrail$hash`";
@@ -74,7 +74,7 @@ impl Flow {
     fn converted_columns(&self) -> impl Iterator<Item = &(Column, Column)> {
         // Skip conversions from TIME to a date or YEAR: MySQL adds today's date, so a later result would differ.
         let adds_today = |from: &Column, to: &Column| {
-            from.kind == ColumnKind::Time && (is_date(to) || to.kind == ColumnKind::Year)
+            from.kind == ColumnKind::Time && (to.is_date() || to.kind == ColumnKind::Year)
         };
         let is_repeatable =
             |(one, other): &(Column, Column)| !adds_today(one, other) && !adds_today(other, one);

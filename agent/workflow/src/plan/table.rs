@@ -126,10 +126,6 @@ pub fn has_same_type(one: &Column, other: &Column) -> bool {
     (&one.definition, &one.collation) == (&other.definition, &other.collation)
 }
 
-pub fn is_date(column: &Column) -> bool {
-    matches!(column.kind, ColumnKind::Date | ColumnKind::DateTime)
-}
-
 #[cfg(test)]
 pub mod tests {
     use super::*;

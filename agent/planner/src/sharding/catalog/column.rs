@@ -89,6 +89,10 @@ impl ColumnKind {
 }
 
 impl Column {
+    pub fn is_date(&self) -> bool {
+        matches!(self.kind, ColumnKind::Date | ColumnKind::DateTime)
+    }
+
     /// Whether IGNORE or a non-strict `sql_mode` would replace NULL by a value that belongs in another shard. Vindexes
     /// hash NULL like ''.
     pub(crate) fn converts_null(&self) -> bool {

@@ -9,10 +9,6 @@ use crate::sharding::refusal::Refusal;
 /// An empty JSON array, used for a fetch without rows.
 pub const NO_ROWS: &[u8] = b"_utf8mb4'[]'";
 
-pub fn is_date(column: &Column) -> bool {
-    matches!(column.kind, ColumnKind::Date | ColumnKind::DateTime)
-}
-
 /// A column's encoding in JSON. JSON is always UTF-8, so text that might not survive conversion is sent as bytes.
 pub fn form(column: &Column) -> &Form {
     match &column.form {
@@ -53,7 +49,7 @@ impl<'a> Shipment<'a> {
         for (at, (column, field)) in self.columns.iter().zip(row).enumerate() {
             let inexact = |reason| Refusal::Inexact(column.name.clone(), reason);
             let mut value = form(column).read(field.as_deref()).map_err(inexact)?;
-            if is_date(column) {
+            if column.is_date() {
                 let is_zero = matches!(value, Value::Temporal(_, it) if !it.contains(|it| matches!(it, '1'..='9')));
                 zeros.push(u8::from(is_zero));
                 if is_zero {

@@ -35,7 +35,6 @@ use super::scan::shards_by_set;
 use super::union_branches::limits_rows;
 use crate::sharding::catalog::column::Column;
 use crate::sharding::context::Statement;
-use crate::sharding::plan::shipment::is_date;
 use crate::sharding::route::derived::select_of;
 use crate::sharding::route::unit::{Unit, is_sharded_by};
 use crate::sharding::route::whole_groups::{has_whole_groups, own_order};
@@ -208,7 +207,8 @@ impl<'s, 'a> Pushdown<'s, 'a> {
     /// zero it first.
     fn ships_dates(&self, table: &RoutedTable<'_>, set: usize) -> bool {
         shards_by_set(table).keys().any(|it| *it != set)
-            && needed(self.statement, table).is_ok_and(|it| it.columns.iter().any(|it| is_date(it)))
+            && needed(self.statement, table)
+                .is_ok_and(|it| it.columns.iter().any(|it| it.is_date()))
     }
 
     /// Whether more than one of the query block's shards is on a replica set other than `set`.

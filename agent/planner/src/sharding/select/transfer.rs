@@ -11,7 +11,7 @@ use vt_sql::{
 use super::union_types::collated;
 use crate::sharding::catalog::column::{Column, ColumnKind};
 use crate::sharding::context::Statement;
-use crate::sharding::plan::shipment::{NO_ROWS, form, is_date};
+use crate::sharding::plan::shipment::{NO_ROWS, form};
 
 /// Appended to the query of a fetch, so that the session's `sql_select_limit` does not truncate it.
 pub const ALL_ROWS: &[u8] = b" LIMIT 18446744073709551615";
@@ -69,7 +69,7 @@ pub fn arrived(columns: &[&Column], fetch: Option<usize>) -> Text {
             }
             // Strict mode rejects 0000-00-00 as text, but accepts the 0 of a JSON_TABLE `EXISTS PATH` column as that
             // date. This raises a warning, so it is used only for rows with a zero date.
-            _ if is_date(column) => {
+            _ if column.is_date() => {
                 let place = zeros.len();
                 zeros.push(format!(
                     "f{at} INT PATH _ascii'$[{place}]', z{at} {kind} EXISTS PATH _ascii'$.z'"

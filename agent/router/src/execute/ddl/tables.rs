@@ -9,7 +9,7 @@ use vt_planner::ddl::{self, Definition, KeyPart, TableFacts, UniqueCheck, Verb};
 use vt_planner::sharding::{
     Plan, Refusal, Route, Sequence, SequenceKind, Shard, StepKind, WriteStep,
 };
-use vt_sql::splice::{qualified, quoted};
+use vt_sql::splice::{qualified, quoted, quoted_name};
 use vt_vschema::CompiledKeyspace;
 
 use super::{DdlRun, Defined, warning};
@@ -192,7 +192,7 @@ impl<'a> DdlRun<'_, 'a> {
             return Ok(Changes::default());
         }
         let part = |it: &KeyPart| {
-            let column = String::from_utf8_lossy(&quoted(it.column.as_bytes())).into_owned();
+            let column = quoted_name(&it.column);
             it.prefix
                 .map_or(column.clone(), |length| format!("LEFT({column}, {length})"))
         };

@@ -14,9 +14,8 @@ use super::WorkflowKind;
 use crate::health::Health;
 use crate::log::checks::{a_home, known_keyspace, refuse};
 use crate::log::{command::RecordValue, refusal::Refusal, state::State, vschema};
-use crate::workflow::handover;
-use crate::workflow::layouts;
 use crate::workflow::situation::{Decision, Situation};
+use crate::workflow::{handover, layouts};
 
 /// The most tables in one move. Routers get a rule for each, and a switch renames them all while writes wait.
 const TABLES_MAX: usize = 500;

@@ -18,7 +18,7 @@ use crate::{
 /// The environment variable with MySQL's installation directory, for when the agent would not find it.
 const MYSQL_PREFIX_ENV: &str = "VT_MYSQL_PREFIX";
 
-#[derive(Debug, clap::Args)]
+#[derive(Debug, clap::Args, Default)]
 pub struct Arguments {
     /// The number of tablets (MySQL servers) in each replica set [default: 3]
     #[arg(long)]
@@ -224,16 +224,7 @@ mod tests {
     #[test]
     fn the_settings_of_an_existing_local_cluster_cannot_be_changed() {
         let settings = cluster(Path::new("/c")).settings;
-        let none = || Arguments {
-            tablets: None,
-            base_port: None,
-            replica_set: None,
-            replica_sets: None,
-            cell: None,
-            mysql_prefix: None,
-            plaintext: false,
-            no_wait: false,
-        };
+        let none = Arguments::default;
         let check = |arguments, count| refuse_difference(&settings, &arguments, count);
         assert_eq!(check(none(), None), Ok(()));
         assert_eq!(
@@ -290,17 +281,7 @@ mod tests {
     fn a_local_cluster_is_not_created_in_a_directory_with_unrelated_files() {
         let dir = tempfile::tempdir().unwrap();
         fs::write(dir.path().join("letter"), "mine").unwrap();
-        let arguments = Arguments {
-            tablets: None,
-            base_port: None,
-            replica_set: None,
-            replica_sets: None,
-            cell: None,
-            mysql_prefix: None,
-            plaintext: false,
-            no_wait: false,
-        };
-        assert!(create(dir.path(), arguments, None).is_err());
+        assert!(create(dir.path(), Arguments::default(), None).is_err());
         assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 1);
     }
 }

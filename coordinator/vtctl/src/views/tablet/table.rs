@@ -10,38 +10,26 @@ const GTID_CHARACTERS_MAX: usize = 28;
 
 /// Formats the tablets of one replica set as a table.
 pub fn table(tablets: &[Tablet]) -> String {
-    let headers = [
-        "TABLET",
-        "ROLE",
-        "MYSQLD",
-        "IO/SQL",
-        "LAG",
-        "SEMI-SYNC",
-        "SEEN",
-        "GTID EXECUTED",
-    ];
-    let row = |tablet: &Tablet| {
-        let executed = tablet
-            .report
-            .as_ref()
-            .and_then(|report| report.gtid_executed.as_deref());
-        let [alias, role, mysqld, threads, lag, semi_sync, heard] = state(tablet);
-        [
-            alias,
-            role,
-            mysqld,
-            threads,
-            lag,
-            semi_sync,
-            heard,
-            or_dash(executed.map(short_gtid)),
-        ]
-    };
-    output::table(headers, tablets.iter().map(row))
+    table_with(tablets, ["SEEN", "GTID EXECUTED"], |tablet| {
+        let report = tablet.report.as_ref();
+        or_dash(
+            report
+                .and_then(|it| it.gtid_executed.as_deref())
+                .map(short_gtid),
+        )
+    })
 }
 
 /// Formats tablets of several replica sets. The table shows each tablet's replica set instead of its GTID set.
 pub fn table_across_sets(tablets: &[Tablet]) -> String {
+    table_with(tablets, ["HEARD", "REPLICA SET"], |it| {
+        it.replica_set.clone()
+    })
+}
+
+/// A table of each tablet's state, with `last` as its last column. `headers` are those of the last two columns.
+fn table_with(tablets: &[Tablet], headers: [&str; 2], last: impl Fn(&Tablet) -> String) -> String {
+    let [age, other] = headers;
     let headers = [
         "TABLET",
         "ROLE",
@@ -49,23 +37,10 @@ pub fn table_across_sets(tablets: &[Tablet]) -> String {
         "IO/SQL",
         "LAG",
         "SEMI-SYNC",
-        "HEARD",
-        "REPLICA SET",
+        age,
+        other,
     ];
-    let row = |tablet: &Tablet| {
-        let [alias, role, mysqld, threads, lag, semi_sync, heard] = state(tablet);
-        [
-            alias,
-            role,
-            mysqld,
-            threads,
-            lag,
-            semi_sync,
-            heard,
-            tablet.replica_set.clone(),
-        ]
-    };
-    output::table(headers, tablets.iter().map(row))
+    output::table(headers, tablets.iter().map(|it| row(it, last(it))))
 }
 
 fn role(tablet: &Tablet) -> String {
@@ -76,7 +51,7 @@ fn role(tablet: &Tablet) -> String {
     }
 }
 
-fn state(tablet: &Tablet) -> [String; 7] {
+fn row(tablet: &Tablet, last: String) -> [String; 8] {
     let report = tablet.report.as_ref();
     let replication = report.and_then(|report| report.replication.as_ref());
     [
@@ -87,6 +62,7 @@ fn state(tablet: &Tablet) -> [String; 7] {
         or_dash(replication.and_then(|it| it.lag_ms).map(duration_text)),
         or_dash(report.map(semi_sync)),
         or_dash(tablet.report_age_ms.map(duration_text)),
+        last,
     ]
 }
 
