@@ -52,6 +52,9 @@ class Workflow:
 
         return until(f"{field} of {self.name} says {words!r}", text)
 
+    def wait_for_verification(self, wanted: str) -> None:
+        until(f"the verification of {self.name} is {wanted}", lambda: self.show()["verification"] == wanted)
+
     def stopped(self) -> str:
         """Waits until it has stopped, and returns why."""
         return self.wait("stopped")["error"]

@@ -193,6 +193,8 @@ def each_process_is_killed_during_complete_and_cancel(stage: Stage) -> None:
             workflow.wait("ready")
             if command == "complete":
                 workflow.do("switch")
+                # Otherwise `complete` spends its one second on waiting for this, and never asks for the cleanup.
+                workflow.wait_for_verification("passed")
         with ExitStack() as loads, ThreadPoolExecutor() as pool:
             for shop, _, _ in cases:
                 loads.enter_context(shop.load(expects_faults=True, pause_seconds=0.3))

@@ -31,10 +31,6 @@ def ready(shop: Shop, kind: str) -> Workflow:
     return workflow
 
 
-def await_verification(workflow: Workflow, wanted: str) -> None:
-    until(f"the verification of {workflow.name} is {wanted}", lambda: workflow.show()["verification"] == wanted)
-
-
 def failed_switch(workflow: Workflow, command: str = "switch") -> str:
     workflow.do(command, "--no-wait")
     error = workflow.stopped()
@@ -97,12 +93,12 @@ def converted_columns_are_verified_in_both_directions(stage: Stage) -> None:
     session.run("CREATE TABLE t (id INT PRIMARY KEY, price DECIMAL(9, 4), code INT)", "INSERT INTO t VALUES (1, 1.2345, 1), (2, 2.3456, 2)")
     workflow = stage.alter(name, "t", "MODIFY price DECIMAL(9, 2), MODIFY code VARCHAR(9) FIRST")
     workflow.do("switch")
-    await_verification(workflow, "passed")
+    workflow.wait_for_verification("passed")
     # The way back does not give rows 1 and 2, and the way there does not give this one.
     session.run("INSERT INTO t VALUES ('007', 3, 3.5)")
     for command in ("back", "switch"):
         workflow.do(command)
-        await_verification(workflow, "passed")
+        workflow.wait_for_verification("passed")
         workflow.do("diff")
     unlogged(stage, f"UPDATE {name}.t SET price = 7 WHERE id = 2")
     contains(failed_switch(workflow, "back"), "switch: table t, row id = 2.")
@@ -121,7 +117,7 @@ def a_column_that_is_generated_on_one_side_may_keep_its_values(stage: Stage) -> 
     session.run("UPDATE t SET b = 5 WHERE id = 2")
     for command in ("back", "switch"):
         workflow.do(command)
-        await_verification(workflow, "passed")
+        workflow.wait_for_verification("passed")
 
 
 @scenario(182)
@@ -177,7 +173,7 @@ def an_interrupted_verification_is_made_up_for_before_the_old_tables_go(stage: S
                 workflow.do("complete")
             workflow.do("complete", "--force")
         else:
-            await_verification(workflow, "rechecked" if kind == "alter" else "interrupted")
+            workflow.wait_for_verification("rechecked" if kind == "alter" else "interrupted")
             workflow.finish("complete")
         shop.check_places()
 
@@ -220,7 +216,7 @@ def switches_under_load_pass_their_verification(stage: Stage) -> None:
             workflow = ready(shop, kind)
             for command in ("switch", "back") * 2:
                 workflow.do(command)
-                await_verification(workflow, "passed")
+                workflow.wait_for_verification("passed")
                 load.goes_on()
             workflow.finish("cancel")
         shop.check()
