@@ -1,4 +1,4 @@
-"""Fault scenarios for online ALTER TABLE, sharding a running keyspace, from 70 on atomic commits, and from 80 on moves of shards.
+"""Fault scenarios for online ALTER TABLE, sharding a running keyspace, from 69 on atomic commits, and from 80 on moves of shards.
 Those from 100 on use the same cluster to test what operators see of it, and those from 200 on the rights of users. Start them with `run`.
 
 Applications write through routers, as a user who is not the administrator. Each scenario ends by comparing the tables with

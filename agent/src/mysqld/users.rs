@@ -23,7 +23,7 @@ use vt_planner::sharding::COUNTER_TABLE;
 use vt_sql::ddl::NameCase;
 
 use self::tables::{Vschemas, schemas_of};
-use super::{INTERNAL_SCHEMAS, quoted};
+use super::{APP_USER, INTERNAL_SCHEMAS, quoted};
 use vt_sql::splice::quoted_name;
 
 /// Privilege names as `information_schema` spells them.
@@ -133,6 +133,16 @@ pub fn keyspace_accounts(snapshot: &RoutingSnapshot, set: &ReplicaSetName) -> Ve
     let here = keyspaces
         .filter(|it| it.moving().is_some() || it.shards.iter().any(|it| it.replica_set == *set));
     here.map(|it| Account::of_keyspace(it)).collect()
+}
+
+/// A query for the accounts that cannot commit atomically yet. The per-keyspace accounts never do, so they do not count.
+#[must_use]
+pub fn lacking_commit_privileges() -> String {
+    format!(
+        "SELECT 1 FROM mysql.user u WHERE host = '%' AND account_locked = 'N' AND user NOT REGEXP '^vtk_.*_[0-9a-f]{{16}}$' \
+         AND (user = '{APP_USER}' OR user_attributes->>'$.metadata.vitrail' IS NOT NULL) \
+         AND NOT EXISTS (SELECT 1 FROM mysql.tables_priv t WHERE t.user = u.user AND db = '{SCHEMA}' AND table_name = '{GATE}')"
+    )
 }
 
 impl Account {

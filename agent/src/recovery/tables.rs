@@ -5,8 +5,8 @@ use std::time::Duration;
 use vt_proto::atomic_commit::{DECISIONS, GATE, SCHEMA};
 
 use crate::mysqld::{
-    APP_USER,
     admin_conn::{AdminConn, AdminError},
+    users::lacking_commit_privileges,
 };
 
 /// The timeout of each statement, which waits for a semi-sync acknowledgement.
@@ -23,12 +23,10 @@ pub(super) async fn make_ready(conn: &mut AdminConn) -> Result<bool, AdminError>
         Err(error) if error.ends_connection() => return Err(error),
         _ => create(conn).await?,
     }
-    let lacking = format!(
-        "SELECT 1 FROM mysql.user u WHERE host = '%' AND account_locked = 'N' \
-         AND (user = '{APP_USER}' OR user_attributes->>'$.metadata.vitrail' IS NOT NULL) \
-         AND NOT EXISTS (SELECT 1 FROM mysql.tables_priv t WHERE t.user = u.user AND db = '{SCHEMA}' AND table_name = '{GATE}')"
-    );
-    Ok(conn.rows::<u8>(&lacking).await?.is_empty())
+    Ok(conn
+        .rows::<u8>(&lacking_commit_privileges())
+        .await?
+        .is_empty())
 }
 
 async fn create(conn: &mut AdminConn) -> Result<(), AdminError> {

@@ -128,6 +128,19 @@ def a_switchover_lets_atomic_commits_finish(stage: Stage) -> None:
     print(f"    {len(tellers.committed)} commits; errors: {dict(tellers.errors)}", flush=True)
 
 
+@scenario(69)
+def commits_are_atomic_again_after_every_program_has_restarted(stage: Stage) -> None:
+    """A router keeps what it knew through one restart, so only the second shows whether the primaries report again."""
+    cluster = stage.cluster
+    require_atomic_commits(cluster)
+    Bank(stage)
+    for _ in range(2):
+        kill([cluster.pid(it.stem) for it in (cluster.local / "run").glob("*.json") if it.stem.startswith(("agent-", "coordinator-"))])
+        cluster.heal()
+        # This waits until every router commits atomically.
+        Bank(stage)
+
+
 @scenario(76)
 def a_table_is_altered_under_atomic_commits(stage: Stage) -> None:
     require_atomic_commits(stage.cluster)

@@ -13,7 +13,7 @@ use vt_proto::{
 use super::*;
 use crate::mysqld::{
     testing::{PATIENCE, TestTablet, value},
-    users::accounts,
+    users::{accounts, keyspace_accounts, lacking_commit_privileges},
 };
 
 mod changes;
@@ -24,6 +24,10 @@ fn wanted(users: &[(&str, &[(&str, &str)])]) -> Vec<Account> {
 
 /// The accounts for these users, if the keyspace `shop` has this vschema.
 fn wanted_with(users: &[(&str, &[(&str, &str)])], vschema: Option<&str>) -> Vec<Account> {
+    accounts(&snapshot(users, vschema), &[])
+}
+
+fn snapshot(users: &[(&str, &[(&str, &str)])], vschema: Option<&str>) -> RoutingSnapshot {
     let keyspace = |name: &str, vschema: Option<&str>| {
         Arc::new(KeyspaceRoute {
             name: name.parse().unwrap(),
@@ -54,12 +58,11 @@ fn wanted_with(users: &[(&str, &[(&str, &str)])], vschema: Option<&str>) -> Vec<
             certificate: None,
         })
     });
-    let snapshot = RoutingSnapshot {
+    RoutingSnapshot {
         users: users.collect(),
         keyspaces: vec![keyspace("other", None), keyspace("shop", vschema)],
         ..RoutingSnapshot::default()
-    };
-    accounts(&snapshot, &[])
+    }
 }
 
 /// Calls `settle` until nothing is left to do, and returns the number of calls.
@@ -218,6 +221,20 @@ async fn user_accounts_have_exactly_the_privileges_granted_to_them() {
     sequences_and_lookups_need_no_other_right(&tablet, &mut known).await;
     only_administrators_see_other_sessions(&tablet, &mut known).await;
     rights_on_many_tables_are_granted_in_turns(&tablet, &mut known).await;
+    only_the_accounts_of_users_delay_atomic_commits(&tablet, &mut known).await;
+}
+
+async fn only_the_accounts_of_users_delay_atomic_commits(tablet: &TestTablet, known: &mut Prints) {
+    let snapshot = snapshot(&[("vtk_jobs", &[("shop", "write")])], None);
+    let mut all = keyspace_accounts(&snapshot, &"main".parse().unwrap());
+    assert_eq!(all.len(), 2);
+    all.extend(accounts(&snapshot, &[]));
+    settle_all(tablet, &all, known).await;
+    let (mut admin, query) = (tablet.admin().await, lacking_commit_privileges());
+    assert!(admin.rows::<u8>(&query).await.unwrap().is_empty());
+    let revoke = "REVOKE SELECT ON vitrail.commit_gate FROM vtk_jobs";
+    admin.carry_out(&[revoke]).await;
+    assert_eq!(admin.rows::<u8>(&query).await.unwrap(), [1]);
 }
 
 async fn only_administrators_see_other_sessions(tablet: &TestTablet, known: &mut Prints) {
