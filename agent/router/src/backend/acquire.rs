@@ -230,9 +230,7 @@ async fn keep_lease(
         _ => None,
     };
     if let Some(place) = there {
-        return Ok(Kept::Yes(
-            Box::pin(turn(worker, state, lease, place)).await?,
-        ));
+        return Box::pin(turn(worker, state, lease, place)).await;
     }
     if in_transaction || (state.pins.has_state() && !same_set) {
         let first = lease.place.replica_set.to_string();
@@ -281,22 +279,22 @@ async fn turn(
     state: &mut State,
     mut lease: Lease,
     place: Rc<ServerPlace>,
-) -> Result<Lease, RouterError> {
+) -> Result<Kept, RouterError> {
     let held = WantedState {
         is_held: true,
         ..wanted(state, &place)
     };
-    let aligned = align(&mut lease.connection, held).await;
-    if let Err(error) = aligned {
-        let error = align_failed(&place, &state.user, error);
-        // These errors leave the connection and its transaction unchanged. After others, its state is unknown.
-        if let RouterError::UnknownDatabase(_) | RouterError::DatabaseDenied { .. } = error {
-            keep_if_whole(worker, state, lease.connection, lease.place);
-        }
-        return Err(error);
+    let error = match align(&mut lease.connection, held).await {
+        Ok(()) => return Ok(Kept::Yes(Lease { place, ..lease })),
+        // The caller then finds the session without its connection, and reports what was lost with it.
+        Err(AlignError::Replace(_)) => return Ok(Kept::No),
+        Err(AlignError::Refused { code, message }) => refused(&place, &state.user, code, &message),
+    };
+    // These errors leave the connection and its transaction unchanged. After others, its state is unknown.
+    if let RouterError::UnknownDatabase(_) | RouterError::DatabaseDenied { .. } = error {
+        keep_if_whole(worker, state, lease.connection, lease.place);
     }
-    lease.place = place;
-    Ok(lease)
+    Err(error)
 }
 
 fn wanted<'a>(state: &'a State, place: &'a ServerPlace) -> WantedState<'a> {
@@ -324,20 +322,12 @@ fn refused_database(place: &ServerPlace, user: &str, code: ErrorCode) -> Option<
     }
 }
 
-fn align_failed(place: &ServerPlace, user: &str, error: AlignError) -> RouterError {
-    if let AlignError::Refused { code, .. } = error
-        && let Some(error) = refused_database(place, user, code)
-    {
-        return error;
-    }
-    let reason = match error {
-        AlignError::Refused { code, message } => format!("error {code}: {message}"),
-        AlignError::Replace(error) => error.to_string(),
-    };
-    RouterError::BackendRefused {
+/// The error for the client when the server refuses a command that sets the session's state.
+fn refused(place: &ServerPlace, user: &str, code: ErrorCode, message: &str) -> RouterError {
+    refused_database(place, user, code).unwrap_or_else(|| RouterError::BackendRefused {
         endpoint: endpoint_text(place),
-        reason,
-    }
+        reason: format!("error {code}: {message}"),
+    })
 }
 
 /// What is temporarily unavailable when connecting fails.
@@ -416,7 +406,9 @@ async fn checkout(
             Err(AlignError::Replace(error)) => {
                 tracing::debug!(%error, "replacing a stale pooled connection")
             }
-            Err(refused) => return Err(align_failed(place, &state.user, refused)),
+            Err(AlignError::Refused { code, message }) => {
+                return Err(refused(place, &state.user, code, &message));
+            }
         }
     }
 }
