@@ -146,8 +146,11 @@ async fn accounts_have_the_rights_they_need(tablet: &TestTablet, admin: &mut Adm
     let is_root = nix::unistd::Uid::effective().is_root();
     assert_eq!(Conn::new(root).await.is_ok(), is_root);
     // Reset the binary logs, so that the server has no transactions of its own again.
-    let version = tablet.settings.version;
-    admin.carry_out(&[version.reset_binary_logs()]).await;
+    let reset = match tablet.settings.version.show_binary_log_status() {
+        "SHOW MASTER STATUS" => "RESET MASTER",
+        _ => "RESET BINARY LOGS AND GTIDS",
+    };
+    admin.carry_out(&[reset]).await;
 }
 
 async fn the_application_sees_no_internals(tablet: &TestTablet) {

@@ -73,15 +73,6 @@ impl Version {
         }
     }
 
-    /// The statement that deletes the server's binary logs and GTID history.
-    pub fn reset_binary_logs(self) -> &'static str {
-        if self.at_least(8, 2, 0) {
-            "RESET BINARY LOGS AND GTIDS"
-        } else {
-            "RESET MASTER"
-        }
-    }
-
     /// Whether `replica_parallel_type` must be set to preserve the commit order. Later versions default to that value.
     pub fn has_parallel_type_setting(self) -> bool {
         !self.at_least(8, 0, 27)
