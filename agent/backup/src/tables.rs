@@ -57,13 +57,14 @@ impl fmt::Display for Digest {
 }
 
 impl Column {
-    /// An SQL expression for the column's exact value. It shares no code with the row copy, so as to catch its bugs.
+    /// SQL for the column's exact value. It does not use the literals of the row copy, so as to catch their bugs.
     fn exact(&self) -> String {
         let name = quoted_name(&self.name);
         match self.kind.as_str() {
             // Cast to DOUBLE, because MySQL prints a FLOAT with only six digits.
             "float" => format!("CAST({name} AS DOUBLE)"),
             "bit" | "enum" | "set" | "year" => format!("CAST({name} AS UNSIGNED)"),
+            "json" => vt_sql::value::json_hash(&name),
             _ => name,
         }
     }

@@ -8,7 +8,7 @@
 
 mod json;
 
-pub use json::Document;
+pub use json::{Document, json_hash};
 
 /// How the values of one column or expression are read.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -28,10 +28,7 @@ FAMILY = (
 @scenario(80)
 def every_type_and_kind_of_table_moves_there_and_back(stage: Stage) -> None:
     cluster, twins, samples = stage.cluster, Twins(stage), Samples(stage.cluster.version)
-    # A copy reads JSON as text, which loses the types of dates and decimals in it, or is refused.
-    samples.types["JSON"] = ["'null'", "'{\"😀\": [1, 2.5, {}]}'"]
     twins.run(samples.create("t"), samples.insert("t", range(40)), *FAMILY)
-    samples.types["JSON"] = Samples(cluster.version).types["JSON"]
 
     def change(step: int) -> None:
         twins.run(LENIENT, samples.insert("t", range(step * 100, step * 100 + 40)), "UPDATE t SET n = n + 1", f"DELETE FROM t WHERE id % 9 = {step}")
@@ -81,12 +78,13 @@ def what_cannot_move_is_refused_and_a_foreign_write_is_found(stage: Stage) -> No
     with fails("has stopped"):
         move.do("switch")
     move.finish("cancel")
-    shop.run("CREATE TABLE named (id INT PRIMARY KEY, e ENUM('', 'a'), s SET('', 'a'))", "INSERT INTO named VALUES (1, 1, 1)")
-    for column in ("e", "s"):
+    shop.run("CREATE TABLE named (id INT PRIMARY KEY, e ENUM('', 'a'), s SET('', 'a'), j JSON)")
+    shop.run("INSERT INTO named VALUES (1, 1, 1, JSON_OBJECT('day', DATE'2026-01-02'))")
+    for change in ("e = 0", "s = 0", "j = CAST(j AS CHAR)"):
         move = stage.move(shop.name, SECOND, COPY)
         move.wait("ready")
         # The text of the value stays the same.
-        stage.admin(cluster.primary(SECOND)).run("SET sql_mode = ''", f"UPDATE {shop.name}.named SET {column} = 0")
+        stage.admin(cluster.primary(SECOND)).run("SET sql_mode = ''", f"UPDATE {shop.name}.named SET {change}")
         with fails("table named, row id = 1"):
             move.do("diff")
         move.finish("cancel")

@@ -24,7 +24,7 @@ KEYS = {
     "unique": ("k DECIMAL(9, 2) NOT NULL UNIQUE", "i / 4 - 20"),
     "float": ("k FLOAT PRIMARY KEY", "i / 7"),
     "prefix": ("k BLOB, PRIMARY KEY (k(9))", "CONCAT(x'ff', i)"),
-    "keyless": ("k INT", "i % 3"),
+    "keyless": ("k INT, j JSON", "i % 3, JSON_ARRAY(i / 4)"),
 }
 # Each type with two values that are easily taken for equal.
 VALUES = (
@@ -33,6 +33,7 @@ VALUES = (
     ("TEXT", "''", "NULL"),
     ("LONGBLOB", "REPEAT('a', 99999)", "CONCAT(REPEAT('a', 99998), 'b')"),
     ("JSON", "'[1]'", "'[\"1\"]'"),
+    ("JSON", "JSON_ARRAY(DATE'2026-01-02')", "JSON_ARRAY('2026-01-02')"),
     ("BIT(64)", "~0", "~1"),
     ("SET('a', 'b')", "'a'", "'b'"),
     ("POINT", "POINT(1, 2)", "POINT(2, 1)"),

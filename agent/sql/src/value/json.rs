@@ -22,8 +22,18 @@ pub struct Document {
 }
 
 /// SQL that reads a JSON column as three lines: the types of array elements, the types of object members, and the text.
-/// Each type is keyed by its scalar's ordinal number. The document itself counts as the first element.
 pub(super) fn select(column: &str) -> String {
+    format!("{}, x'0a', CAST({column} AS BINARY)", scalar_types(column))
+}
+
+/// SQL for a hash of a JSON column's text and types, so that a date and a string with the same text differ.
+pub fn json_hash(column: &str) -> String {
+    let types = scalar_types(column);
+    format!("SHA2(CONCAT(SHA2({column}, 224), {types}), 224)")
+}
+
+/// Each type is keyed by its scalar's ordinal number. The document itself counts as the first element.
+fn scalar_types(column: &str) -> String {
     let types = |path: &str| {
         format!(
             "IFNULL((SELECT CAST(JSON_OBJECTAGG(vt_n, JSON_TYPE(vt_v)) AS BINARY) \
@@ -31,11 +41,7 @@ pub(super) fn select(column: &str) -> String {
              WHERE JSON_TYPE(vt_v) NOT IN ('OBJECT', 'ARRAY', 'STRING', 'INTEGER', 'DOUBLE', 'BOOLEAN', 'NULL')), x'7b7d')"
         )
     };
-    format!(
-        "{}, x'0a', {}, x'0a', CAST({column} AS BINARY)",
-        types("$**[*]"),
-        types("$**.*")
-    )
+    format!("{}, x'0a', {}", types("$**[*]"), types("$**.*"))
 }
 
 impl Document {

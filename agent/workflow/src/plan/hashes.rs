@@ -1,7 +1,7 @@
 //! The SQL that reduces the rows of a table and of its copy to hashes that can be compared.
 
 use vt_planner::sharding::{Column, ColumnKind};
-use vt_sql::base_table::NOT_A_VIEW;
+use vt_sql::{base_table::NOT_A_VIEW, value::json_hash};
 
 use super::flow::{Flow, without_default};
 use super::table::{Name, has_same_type, is_integer, joined, quoted, type_name};
@@ -13,9 +13,8 @@ pub const SOURCE_HASH: &str = "`vitrail$hash`";
 fn exact(column: &Column) -> String {
     let (name, kind) = (quoted(&column.name), type_name(column));
     // Values of these types may be longer than the maximum result of CONCAT, so they are hashed first.
-    let is_long = kind.ends_with("text")
-        || kind.ends_with("blob")
-        || matches!(column.kind, ColumnKind::Json | ColumnKind::Geometry);
+    let is_long =
+        kind.ends_with("text") || kind.ends_with("blob") || column.kind == ColumnKind::Geometry;
     match column.kind {
         _ if is_integer(column) => format!("{name} + 0"),
         // Use the Unix time, because in local time an hour repeats when daylight saving time ends.
@@ -24,6 +23,7 @@ fn exact(column: &Column) -> String {
         ColumnKind::Float => format!("CAST({name} AS DOUBLE)"),
         // Different values of an ENUM or SET can have the same text, such as the member '' and the error value.
         ColumnKind::Named => format!("CAST({name} AS UNSIGNED)"),
+        ColumnKind::Json => json_hash(&name),
         _ if is_long => format!("SHA2({name}, 224)"),
         _ => name,
     }
@@ -43,14 +43,15 @@ fn comparable((from, to): &(Column, Column)) -> Option<[String; 2]> {
 /// Expressions for 64 bits of a hash of these values, in the source and in the target.
 fn hashes(pairs: &[[String; 2]]) -> [String; 2] {
     [0, 1].map(|side| {
-        let values = pairs
-            .iter()
-            .map(|it| format!("CAST({} AS BINARY)", it[side]));
-        // The length prefix distinguishes NULL from an empty string, and marks where each value ends.
-        let all = joined(
-            values.map(|it| format!("IFNULL(LENGTH({it}), '-'), {it}")),
-            ", ",
-        );
+        let delimited = |value: &String| {
+            // A hash has a fixed length, and MySQL would compute it a second time for a prefix.
+            if value.starts_with("SHA2(") {
+                return format!("IFNULL(CAST({value} AS BINARY), '-')");
+            }
+            // The length prefix distinguishes NULL from an empty string, and marks where each value ends.
+            format!("IFNULL(LENGTH(CAST({value} AS BINARY)), '-'), CAST({value} AS BINARY)")
+        };
+        let all = joined(pairs.iter().map(|it| delimited(&it[side])), ", ");
         format!("CAST(CONV(LEFT(SHA2(CONCAT_WS(':', {all}), 256), 16), 16, 10) AS UNSIGNED)")
     })
 }

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use vt_client::Row;
 use vt_planner::sharding::Column;
-use vt_sql::base_table::NOT_A_VIEW;
+use vt_sql::{base_table::NOT_A_VIEW, value::json_hash};
 
 use crate::{
     frame::session::text,
@@ -31,7 +31,7 @@ pub struct Queries {
     label: Vec<Column>,
 }
 
-/// An SQL expression whose bytes are different for every distinct value of the column.
+/// An SQL expression whose bytes are different for every distinct value of the column. JSON is only its text.
 fn bytes(column: &Column) -> String {
     let name = quoted(&column.name);
     match type_name(column) {
@@ -67,10 +67,11 @@ impl Queries {
     /// `stored` names the columns that are not virtual, each with its `COLUMN_KEY`.
     pub fn new(name: &Name, table: &Table, stored: &[[String; 2]]) -> Self {
         let columns = || stored.iter().filter_map(|[name, _]| table.column(name));
-        let sums = joined(
-            columns().map(|it| format!(", IFNULL(CRC32({}), -1)", bytes(it))),
-            "",
-        );
+        let values = columns().map(|it| match type_name(it) {
+            "json" => json_hash(&quoted(&it.name)),
+            _ => bytes(it),
+        });
+        let sums = joined(values.map(|it| format!(", IFNULL(CRC32({it}), -1)")), "");
         let primary = stored.iter().filter(|it| it[1] == "PRI");
         let mut label = Vec::from_iter(primary.filter_map(|it| table.column(&it[0])).cloned());
         if label.is_empty() {
