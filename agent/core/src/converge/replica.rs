@@ -31,8 +31,9 @@ const SEMI_SYNC_SETTLED_MS: u64 = 2_000;
 /// Non-ackers wait this long to connect to a new primary, to leave its disk and CPU to the ackers that writes need.
 const OTHERS_FIRST_MS: u64 = 300;
 
-/// The applier's errors for a relay log that it cannot read: at its start, and later.
-const RELAY_LOG_DAMAGED: [u32; 2] = [13117, 13121];
+/// The applier's errors for a relay log that it cannot read, at its start or later. XAER_RMFAIL (1399) comes if the IO
+/// thread stopped between XA END and XA PREPARE: MySQL then ends the partial transaction with a plain ROLLBACK.
+const RELAY_LOG_DAMAGED: [u32; 3] = [13117, 13121, 1399];
 
 /// The parameters of the `Replica` goal.
 pub(super) struct Order<'a> {

@@ -174,6 +174,15 @@ fn a_semi_sync_replica_fetches_a_damaged_relay_log_again() {
             Do(Action::Persist(Record::InDoubt)),
         ),
         (
+            "also if the log has an XA transaction without its PREPARE",
+            Host::replica,
+            |h| {
+                damaged(h);
+                h.channel().sql_error = Some((1399, "XAER_RMFAIL".to_owned()));
+            },
+            Do(Action::Persist(Record::InDoubt)),
+        ),
+        (
             "then it discards the log",
             Host::replica,
             |h| {
