@@ -121,47 +121,30 @@ pub async fn logs_in_with(
     Ok(rows == [(password.to_owned(), ca_text(ca), ca.is_some())])
 }
 
-/// Creates the replication channel. If `ca` is given, the channel verifies its source's certificate.
+/// Creates the replication channel if `is_new`, or changes its source or account. For a change, the IO thread must be
+/// stopped and the SQL thread running, which keeps the relay log. With `ca`, the source's certificate is verified.
 pub async fn configure(
     conn: &mut AdminConn,
     source: &Endpoint,
-    user: &str,
-    password: &str,
+    (user, password): (&str, &str),
     ca: Option<&Path>,
+    is_new: bool,
 ) -> Result<(), AdminError> {
-    // TLS is always available: every server has at least its generated certificate, and cannot turn TLS off.
-    let trust = trust(ca);
-    let statement = format!(
-        "CHANGE REPLICATION SOURCE TO SOURCE_HOST = '{}', SOURCE_PORT = {}, SOURCE_USER = '{}', \
-         SOURCE_PASSWORD = '{}', SOURCE_AUTO_POSITION = 1, SOURCE_SSL = 1, {trust}, GET_SOURCE_PUBLIC_KEY = 1, \
-         SOURCE_CONNECT_RETRY = 1, SOURCE_RETRY_COUNT = {RETRY_COUNT}, SOURCE_HEARTBEAT_PERIOD = {HEARTBEAT_PERIOD_S}",
-        quoted(&source.host),
-        source.port,
-        quoted(user),
-        quoted(password)
-    );
-    conn.execute_secret("CHANGE REPLICATION SOURCE", &statement, START_LIMIT)
-        .await
-}
-
-/// Changes the channel's source or account. The IO thread must be stopped and the SQL thread running, which keeps the
-/// relay log. The heartbeat is set again, because each CHANGE resets it to half of `replica_net_timeout`.
-pub async fn repoint(
-    conn: &mut AdminConn,
-    source: &Endpoint,
-    user: &str,
-    password: &str,
-    ca: Option<&Path>,
-) -> Result<(), AdminError> {
-    let trust = trust(ca);
-    let statement = format!(
+    // The heartbeat is always set, because each CHANGE resets it to half of `replica_net_timeout`.
+    let mut statement = format!(
         "CHANGE REPLICATION SOURCE TO SOURCE_HOST = '{}', SOURCE_PORT = {}, SOURCE_USER = '{}', SOURCE_PASSWORD = '{}', \
-         {trust}, SOURCE_HEARTBEAT_PERIOD = {HEARTBEAT_PERIOD_S}",
+         {}, SOURCE_HEARTBEAT_PERIOD = {HEARTBEAT_PERIOD_S}",
         quoted(&source.host),
         source.port,
         quoted(user),
-        quoted(password)
+        quoted(password),
+        trust(ca)
     );
+    if is_new {
+        // TLS is always available: every server has at least its generated certificate, and cannot turn TLS off.
+        statement += ", SOURCE_AUTO_POSITION = 1, SOURCE_SSL = 1, GET_SOURCE_PUBLIC_KEY = 1";
+        statement += &format!(", SOURCE_CONNECT_RETRY = 1, SOURCE_RETRY_COUNT = {RETRY_COUNT}");
+    }
     conn.execute_secret("CHANGE REPLICATION SOURCE", &statement, START_LIMIT)
         .await
 }

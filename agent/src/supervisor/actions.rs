@@ -153,11 +153,9 @@ async fn on_connection(host: &mut Host, action: &Action) -> ActionResult {
         Action::OpenForAgent => fence::open_for_agent(conn).await,
         Action::OpenForAll => fence::open_for_all(conn).await,
         Action::StartIoThread => control::start_io_thread(conn).await,
-        Action::ConfigureChannel { source } => {
-            control::configure(conn, source, &user, &password, ca.as_deref()).await
-        }
-        Action::RepointChannel { source } => {
-            control::repoint(conn, source, &user, &password, ca.as_deref()).await
+        Action::ConfigureChannel { source } | Action::RepointChannel { source } => {
+            let is_new = matches!(action, Action::ConfigureChannel { .. });
+            control::configure(conn, source, (&user, &password), ca.as_deref(), is_new).await
         }
         Action::SetReplicaSemiSync { enabled } => semisync::set_replica(conn, *enabled).await,
         Action::EnableSourceSemiSync { acks } => semisync::enable_source(conn, *acks).await,

@@ -60,7 +60,8 @@ impl Pair {
         let others = [USER.to_owned()];
         let settled = accounts::settle(source.admin().await, &mut beside, &others, password);
         settled.await.unwrap();
-        let configured = control::configure(&mut theirs, &endpoint, USER, password, None).await;
+        let configured =
+            control::configure(&mut theirs, &endpoint, (USER, password), None, true).await;
         configured.unwrap();
         semisync::enable_source(&mut ours, 1).await.unwrap();
         Self {

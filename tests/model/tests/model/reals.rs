@@ -177,11 +177,9 @@ impl Real {
         let own = self.login().await;
         let (conn, spare) = self.admin.as_mut().expect("it runs");
         let done = match action {
-            Action::ConfigureChannel { .. } => {
-                control::configure(conn, &source, &user, &password, None).await
-            }
-            Action::RepointChannel { .. } => {
-                control::repoint(conn, &source, &user, &password, None).await
+            Action::ConfigureChannel { .. } | Action::RepointChannel { .. } => {
+                let is_new = matches!(action, Action::ConfigureChannel { .. });
+                control::configure(conn, &source, (&user, &password), None, is_new).await
             }
             Action::ResetReplication => control::reset(conn, spare).await,
             Action::StopIoThread => control::stop_io_thread(conn, spare).await,
