@@ -551,3 +551,42 @@ async fn a_session_with_a_named_lock_can_finish_during_a_switchover() {
     assert_eq!(count(&mut short).await, 0);
     assert_eq!(code(long.query_drop("DO 1").await), 9003);
 }
+
+/// A ROLLBACK after the error succeeds. The next statement then reports the lost session state.
+#[tokio::test]
+async fn rollback_succeeds_after_a_transactions_server_connection_was_lost() {
+    const TRANSACTION_LOST: u16 = 9002;
+    const SESSION_STATE_LOST: u16 = 9003;
+    let mut server = Mysqld::start().await;
+    let router = TestRouter::start(&server, |_| {});
+    let mut app = router.connect().await;
+    for statement in ["SET @mine = 7", "BEGIN", "DELETE FROM product"] {
+        app.query_drop(statement).await.unwrap();
+    }
+    server.kill_sessions_of_the_router().await;
+    assert_eq!(code(app.query_drop("COMMIT").await), TRANSACTION_LOST);
+    for _ in 0..2 {
+        app.query_drop("ROLLBACK").await.unwrap();
+    }
+    assert_eq!(
+        code(app.query_drop("SELECT @mine").await),
+        SESSION_STATE_LOST
+    );
+    assert_eq!(app.query_first("SELECT 7").await.unwrap(), Some(7));
+
+    // The server dies while the router waits for the answer to its own change of the connection's schema.
+    for statement in ["BEGIN", "DELETE FROM product"] {
+        app.query_drop(statement).await.unwrap();
+    }
+    server.freeze();
+    let in_other_schema = async {
+        app.query_drop("USE information_schema").await?;
+        app.query_drop("DELETE FROM shop.product").await
+    };
+    let (answer, ()) = tokio::join!(in_other_schema, async {
+        tokio::time::sleep(Duration::from_millis(300)).await;
+        server.kill();
+    });
+    assert_eq!(code(answer), TRANSACTION_LOST);
+    assert_eq!(code(app.query_drop("COMMIT").await), TRANSACTION_LOST);
+}

@@ -334,52 +334,6 @@ async fn asking_for_diagnostics_of_a_lost_connection_is_an_error() {
     assert_eq!(warnings, []);
 }
 
-/// A ROLLBACK after the error succeeds. The next statement then reports the lost session state.
-#[tokio::test]
-async fn rollback_succeeds_after_a_transactions_server_connection_was_lost() {
-    const TRANSACTION_LOST: u16 = 9002;
-    const SESSION_STATE_LOST: u16 = 9003;
-    let server = Mysqld::start().await;
-    let router = TestRouter::start(&server, |_| {});
-    let mut app = router.connect().await;
-    for statement in ["SET @mine = 7", "BEGIN", "DELETE FROM product"] {
-        app.query_drop(statement).await.unwrap();
-    }
-    server.kill_sessions_of_the_router().await;
-    assert_eq!(code(app.query_drop("COMMIT").await), TRANSACTION_LOST);
-    for _ in 0..2 {
-        app.query_drop("ROLLBACK").await.unwrap();
-    }
-    assert_eq!(
-        code(app.query_drop("SELECT @mine").await),
-        SESSION_STATE_LOST
-    );
-    assert_eq!(one::<i32>(&mut app, "SELECT 7").await, 7);
-}
-
-/// The server dies while the router waits for its answer to a command of the router's own.
-#[tokio::test]
-async fn a_connection_lost_while_its_schema_is_changed_is_reported_as_a_lost_transaction() {
-    const TRANSACTION_LOST: u16 = 9002;
-    let mut server = Mysqld::start().await;
-    let router = TestRouter::start(&server, |_| {});
-    let mut app = router.connect().await;
-    for statement in ["BEGIN", "DELETE FROM product"] {
-        app.query_drop(statement).await.unwrap();
-    }
-    server.freeze();
-    let in_other_schema = async {
-        app.query_drop("USE information_schema").await?;
-        app.query_drop("DELETE FROM shop.product").await
-    };
-    let (answer, ()) = tokio::join!(in_other_schema, async {
-        tokio::time::sleep(Duration::from_millis(300)).await;
-        server.kill();
-    });
-    assert_eq!(code(answer), TRANSACTION_LOST);
-    assert_eq!(code(app.query_drop("COMMIT").await), TRANSACTION_LOST);
-}
-
 /// If the router forgot `autocommit = 0`, each statement after a lost connection would be committed at once.
 #[tokio::test]
 async fn autocommit_stays_off_for_a_client_that_does_not_track_it() {
