@@ -34,6 +34,7 @@ use vt_interpreter::{Changes, Servers};
 use vt_planner::sharding::{Merged, NewIds, Part, Plan, Route, Scatter};
 use vt_sql::{Kind, Traits};
 use vt_wire::Capabilities;
+use vt_wire::error_code::{LOCK_DEADLOCK, QUERY_INTERRUPTED};
 use vt_wire::scanner::Summary;
 
 use self::ddl::DdlRun;
@@ -198,6 +199,7 @@ impl Executor<'_> {
         let runs_once = matches!(analysis.first.kind, Kind::LoadData { .. })
             || analysis.traits.contains(Traits::ASSIGNS_USER_VARIABLE);
         self.context.upsert_repeats = if runs_once { 0 } else { UPSERT_REPEATS_MAX };
+        let is_alone = self.state.is_autocommit() && !self.state.is_in_transaction();
         loop {
             let reply = self
                 .plan_and_run(&mut catalog, (sql, analysis), is_binary, sequence)
@@ -206,7 +208,8 @@ impl Executor<'_> {
             let was_implicit = self.close_snapshot().await;
             self.context.new_ids = None;
             if std::mem::take(&mut self.context.may_be_overtaken)
-                && matches!(&reply, Err(Failure::Answer(error)) if error.code() == DUPLICATE_ENTRY)
+                && let Err(Failure::Answer(error)) = &reply
+                && (error.code() == DUPLICATE_ENTRY || is_alone && self.end_deadlock(error).await)
             {
                 self.context.upsert_repeats -= 1;
                 self.context.limits = None;
@@ -227,6 +230,17 @@ impl Executor<'_> {
             // The statement's timer ended with the transaction, so the retry needs a new one.
             self.context.limits = None;
         }
+    }
+
+    /// Whether an upsert lost a deadlock, and is rolled back. The router's search for conflicts locks gaps that one
+    /// server would not lock, so two upserts of a new row can wait for each other.
+    async fn end_deadlock(&mut self, error: &RouterError) -> bool {
+        let process = &self.state.process;
+        let is_victim = error.code() == QUERY_INTERRUPTED && process.report_deadlock();
+        if is_victim && process.take_reported_deadlock() {
+            Box::pin(self.transaction.roll_back_victim(self.worker, self.state)).await;
+        }
+        is_victim || error.code() == LOCK_DEADLOCK
     }
 
     async fn reply_to_write(

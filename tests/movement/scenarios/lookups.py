@@ -131,3 +131,23 @@ def a_lookup_is_repaired_while_its_rows_change(stage: Stage) -> None:
         expect(all(it.result() for it in writers), "a writer has written nothing")
     equal([it[0] for it in results], [0, 0], f"the exit codes with {results}")
     customers.find_all()
+
+
+@scenario(139)
+def equal_upserts_at_the_same_time_both_succeed(stage: Stage) -> None:
+    """No unique lookup backs `code`, so the router locks a gap for it, and the two statements wait for each other."""
+    for kind in ("lookup", "consistent_lookup"):
+        vschema = vschema_of(t=("id", "hash"))
+        add_lookup(vschema, "t", "tag", kind, "by_tag")
+        keyspace = sharded(stage, vschema)
+        sessions = [stage.application(keyspace) for _ in range(2)]
+        sessions[0].run(
+            "CREATE TABLE by_tag (tag INT, place VARBINARY(128), PRIMARY KEY (tag, place))",
+            "CREATE TABLE t (id INT PRIMARY KEY, code INT UNIQUE, tag INT, n INT)",
+        )
+        with ThreadPoolExecutor() as pool:
+            for key in range(1, 21):
+                upsert = f"INSERT INTO t VALUES ({key}, {key}, 7, 0) ON DUPLICATE KEY UPDATE n = n + 1"
+                running = [pool.submit(it.run, upsert) for it in sessions]
+                equal(sorted(it.result() for it in running), [1, 2], f"the affected rows for id {key} with a {kind}")
+        same_rows(sessions[0].rows("SELECT id, n FROM t WHERE tag = 7"), [(it, 1) for it in range(1, 21)], "the rows")
