@@ -158,9 +158,23 @@ def a_new_unique_key_is_checked_over_all_shards(stage: Stage) -> None:
             equal("could not check" in str(other.rows("SHOW WARNINGS")), is_unchecked, f"a warning after {clause}")
             other.run("ALTER TABLE t DROP KEY u")
         other.run("ALTER TABLE t DROP c, DROP d")
+        options = ("--keyspace", name, "--strategy=direct", "--sql", "ALTER TABLE t ADD UNIQUE u ((LOWER(mail)))")
+        applied = stage.cluster.run_vtctl("schema", "apply", *options)
+        contains(applied.stdout + applied.stderr, "could not check")
+        other.run("ALTER TABLE t DROP KEY u", "CREATE TABLE word (w VARCHAR(9) PRIMARY KEY)")
+        other.run("ALTER VSCHEMA ON word ADD VINDEX words(w) USING unicode_loose_xxhash", "INSERT INTO word VALUES ('a')")
+        for charset in ("BYTE", "ASCII", "UNICODE"):
+            with fails("another type or collation"):
+                other.run(f"ALTER TABLE word MODIFY w VARCHAR(9) {charset}")
+        other.run("CREATE TABLE pair (id INT PRIMARY KEY, n INT)", "ALTER VSCHEMA ON pair ADD VINDEX hash(id)")
+        other.run("INSERT INTO pair VALUES (1, 7), (4, 7)")
+        with fails("(1062,"):
+            other.run("ALTER TABLE pair MODIFY n SERIAL")
         other.run("CREATE TABLE child (id INT PRIMARY KEY, parent INT)", "ALTER VSCHEMA ON child ADD VINDEX hash(id)")
         with fails("may be in different shards"):
             stage.apply(name, "ALTER TABLE child ADD FOREIGN KEY (parent) REFERENCES t (id)", "--strategy=direct")
+        with fails("columns must be named"):
+            other.run("ALTER TABLE child ADD FOREIGN KEY (id) REFERENCES t")
         session.run("DELETE FROM t WHERE id = 4", alter, "INSERT INTO t VALUES (4, 'same')")
         workflow = Workflow(stage.cluster, f"{name}.t", sets)
         with fails("Duplicate entry"):
