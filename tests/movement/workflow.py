@@ -30,15 +30,20 @@ class Workflow:
         return self.do("show")
 
     def wait(self, *states: str) -> dict[str, Any]:
+        """The time limit starts again while it advances, because a copy's duration depends on the machine and its load."""
         last: dict[str, Any] = {}
+        most_rows: dict[str, int] = {}
 
-        def has_arrived() -> bool:
+        def has_arrived_or_advanced() -> bool:
             last.update(self.show())
             expect(last["state"] in states or last["state"] not in ("stopped", "completed", "cancelled"), f"it is not {states}")
-            return last["state"] in states
+            before = most_rows.get(last["state"], -1)
+            most_rows[last["state"]] = max(before, last["rows_done"])
+            return last["state"] in states or last["rows_done"] > before
 
         try:
-            until(f"it is {states}", has_arrived)
+            while last.get("state") not in states:
+                until(f"it is {states}", has_arrived_or_advanced)
         except Failure as error:
             raise Failure(f"workflow {self.name}: {error}: {json.dumps(last)}") from error
         return last

@@ -56,7 +56,8 @@ def the_console_says_who_waits_or_fails_and_why(stage: Stage) -> None:
     holder.run("BEGIN", "UPDATE item SET n = 0")
     with frozen([cluster.pid(f"agent-{it}") for it in cluster.replicas(SECOND)]):
         kill(cluster.victims("mysqld", SECOND))
-        console.wait("/", rf"Statements wait in [^|]*{shop.name}[^|]*\|.*no-primary in second")
+        # The title names only three keyspaces, and earlier scenarios leave theirs on `second`.
+        console.wait("/", rf"Statements wait in [^|]*\|.*{shop.name}\|wait\|([^|]*\|){{5}}no-primary in second")
         with fails():
             holder.run("UPDATE item SET n = 1")
         other.run("UPDATE item SET n = 1")

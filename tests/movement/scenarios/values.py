@@ -194,6 +194,7 @@ def a_large_table_of_every_type_is_altered_and_sharded(stage: Stage) -> None:
             stage.cluster.vtctl("workflow", "complete", name)
             workflow = stage.shard(twins.name, vschema_of(sample=("id", "hash")))
             workflow.do("pace", "fast")
+            workflow.wait("ready")
             workflow.switch_and_complete()
         finally:
             is_over.set()
