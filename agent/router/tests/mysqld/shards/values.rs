@@ -144,20 +144,21 @@ pub async fn arrive_unchanged(bed: &mut Testbed) {
             "SELECT id, {} FROM sample ORDER BY id LIMIT 1000",
             shown(&samples)
         );
-        if version.starts_with("8.0.") && setting.contains("connection = utf16") {
-            let said = spread.query_drop(sql).await.unwrap_err().to_string();
-            assert!(
-                said.contains("1235") && said.contains("dates of column c16"),
-                "{said}"
-            );
-            continue;
-        }
         let what = format!("{setting}; a query");
         assert_same(
             &what,
             &run(&mut spread, sql).await,
             &run(&mut whole, sql).await,
         );
+        if version.starts_with("8.0.") && setting.contains("connection = utf16") {
+            // The router merges the query's rows itself, but the rows of this INSERT go through another server.
+            let said = spread.query_drop(&ways[2].1).await.unwrap_err().to_string();
+            assert!(
+                said.contains("1235") && said.contains("dates of column c16"),
+                "{said}"
+            );
+            continue;
+        }
         for (table, sql) in &ways {
             let what = format!("seed {seed}; {setting}; {sql:.60}");
             for session in [&mut whole, &mut spread] {
