@@ -52,6 +52,11 @@ impl KeyRange {
         from <= id && (self.to.is_empty() || id < to)
     }
 
+    /// Whether all ids of the range are less than `id`.
+    pub fn ends_before(&self, id: &[u8]) -> bool {
+        !self.to.is_empty() && id >= without_zeros(&self.to)
+    }
+
     /// Whether the range overlaps `from..to`. `to` is exclusive, and unbounded if empty.
     pub fn meets(&self, from: &[u8], to: &[u8]) -> bool {
         let (own_from, own_to) = (without_zeros(&self.from), without_zeros(&self.to));

@@ -1,4 +1,4 @@
-//! Sends one statement repeatedly through the router to a real mysqld; asserts and prints nothing. Run under callgrind
+//! Sends a point select with changing keys through the router to a real mysqld; asserts and prints nothing. Run under callgrind
 //! by `tests/bench/instructions`: `cargo bench -p vt-router --bench passing -- [sharded-]text|prepared STATEMENTS`.
 
 #![expect(clippy::unwrap_used, reason = "what cannot go on shall stop")]
@@ -39,10 +39,10 @@ fn main() {
         None => ("shop", kind.as_str()),
     };
     let mut client = passed::session(&router, keyspace);
-    let command = match kind {
+    let commands = match kind {
         "text" => passed::text(),
         "prepared" => passed::prepared(&mut client),
         other => panic!("{other}: neither text nor prepared"),
     };
-    Repeater::new(&mut client, &command).ask(statements);
+    Repeater::new(&mut client, &commands).ask(statements);
 }

@@ -4,6 +4,7 @@
 //! plans or of other participants.
 
 mod acquire;
+pub mod at_once;
 pub mod attempt;
 mod choice;
 pub mod diagnostics;
@@ -45,6 +46,7 @@ use vt_wire::command::Command;
 use vt_wire::packet::HEADER_LENGTH;
 use vt_wire::scanner::Answer;
 
+use self::attempt::Progress;
 use self::hold::Hold;
 use super::analysis::Analysis;
 use super::analysis::cache::StatementCache;
@@ -58,7 +60,7 @@ use super::pool::Pool;
 pub use super::pool::place::Target;
 use super::pool::settings::Untracked;
 use super::state::variables::Defaults;
-use super::state::{LockChange, State, TransactionEnd, Visibility};
+use super::state::{Lease, LockChange, State, TransactionEnd, Visibility};
 use super::topology::Topology;
 use crate::spans::Span;
 
@@ -192,6 +194,16 @@ pub struct Request {
     pub names: Option<Rc<Names>>,
     /// The original column definitions for columns that the server reads from a union of shards.
     pub origins: Option<Origins>,
+    /// Set if the short path has already found the connection for the first attempt.
+    pub begun: Option<Box<Begun>>,
+}
+
+/// How far the short path has come with a request.
+#[derive(Debug)]
+pub struct Begun {
+    pub lease: Lease,
+    pub started: std::time::Instant,
+    pub progress: Progress,
 }
 
 impl Request {
@@ -219,17 +231,18 @@ impl Request {
             target: None,
             names: None,
             origins: None,
+            begun: None,
         }
     }
 
     /// Copies the analysis of the request's SQL into the request.
-    pub fn describe(&mut self, analysis: Analysis) {
+    pub fn describe(&mut self, analysis: &Analysis) {
         self.is_read_only = analysis.is_read_only;
         self.may_write = analysis.may_write;
         self.traits = analysis.traits;
         self.untracked = analysis.untracked;
         self.visibility = analysis.visibility;
-        self.schemas = analysis.schemas;
+        self.schemas.clone_from(&analysis.schemas);
         self.ends_transaction = analysis.ends_transaction;
         self.savepoint = Savepoint::of(&analysis.first.kind);
         self.only_ends = analysis.ends_transaction.is_some();

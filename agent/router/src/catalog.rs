@@ -4,13 +4,14 @@
 mod for_planner;
 mod keyspaces;
 mod names;
+mod plans;
 pub mod rules;
 pub mod sequences;
 pub mod spelling;
 #[cfg(test)]
 mod tests;
 
-use std::cell::{OnceCell, RefCell};
+use std::cell::{Cell, OnceCell, RefCell};
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::rc::Rc;
@@ -19,19 +20,21 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use vt_planner::sharding::{
-    Column, Details, IdSpacing, Keys, NewIds, Owners, Part, SHIPPED_BYTES_MAX, Sequence, Shard,
-    Skeleton, Template,
+    Column, Details, IdSpacing, Keys, NewIds, Owners, SHIPPED_BYTES_MAX, Sequence, Shard, Skeleton,
+    Template,
 };
 use vt_proto::epoch::Revision;
 use vt_proto::ids::ReplicaSetName;
 use vt_proto::routing::{KeyspaceRoute, RoutingSnapshot, ServingState};
 use vt_proto::user::User;
-use vt_sql::{LexOptions, syntax::Modes};
+use vt_sql::LexOptions;
 use vt_vschema::CompiledKeyspace;
 
 use self::keyspaces::FunctionNames;
 pub use self::keyspaces::Home;
 pub use self::names::Names;
+pub use self::plans::CachedPlan;
+use self::plans::Templates;
 use self::sequences::Counters;
 use super::error::RouterError;
 use super::pool::place::Target;
@@ -43,6 +46,8 @@ type HashMap<K, V> = std::collections::HashMap<K, V, foldhash::fast::RandomState
 #[derive(Default)]
 pub struct CatalogCache {
     known: RefCell<BTreeMap<String, Rc<CachedKeyspace>>>,
+    /// Counts the changes of `known`.
+    changes: Cell<u64>,
     /// The replica sets, indexed by the numbers that plans use for them.
     sets: RefCell<Vec<Rc<ReplicaSetName>>>,
     /// Maps each shard's schema to one default schema per replica set. Plans qualify their table names, and switching
@@ -93,21 +98,8 @@ struct CachedKeyspace {
     unusable_functions: Rc<OnceCell<FunctionNames>>,
 }
 
-/// Reusable plans, keyed by the lexer settings and by the statement without its literals.
-#[derive(Default)]
-struct Templates {
-    all: RefCell<Vec<ReadSo>>,
-}
-
 /// The column definitions of a query, as a single shard returns them.
 pub type Origins = Rc<[Vec<u8>]>;
-
-struct ReadSo {
-    options: LexOptions,
-    modes: Modes,
-    /// `None` marks a statement that must be planned every time.
-    known: HashMap<Box<[u8]>, Option<Template>>,
-}
 
 /// The maximum number of cached plans per keyspace.
 const TEMPLATES_MAX: usize = 2_000;
@@ -218,6 +210,7 @@ impl CatalogCache {
             None => self.learn(snapshot, route, revision),
         };
         let made = Rc::new(made);
+        self.changes.update(|it| it + 1);
         known.insert(name.to_owned(), Rc::clone(&made));
         Some(made)
     }
@@ -311,74 +304,6 @@ impl CatalogCache {
         })
     }
 
-    /// If a cached plan matches `sql`, appends the SQL for its shard and returns the target. Does not allocate.
-    pub fn known_text(
-        &self,
-        catalog: &StatementCatalog,
-        sql: &[u8],
-        (options, modes): (&LexOptions, Modes),
-        out: &mut Vec<u8>,
-    ) -> Option<Target> {
-        let known = catalog.only()?;
-        let mut skeleton = self.skeleton.borrow_mut();
-        if !skeleton.read(sql, options) {
-            return None;
-        }
-        let all = known.templates.all.borrow();
-        let read_so = all.iter().find(|it| it.is(options, modes))?;
-        let template = read_so.known.get(&skeleton.key[..])?.as_ref()?;
-        if !known.is_checked(template) {
-            return None;
-        }
-        let id = template.id(sql, &skeleton, options)?;
-        if let Some((sequence, id)) = template.explicit_id(sql, &skeleton)
-            && !self.sequences.is_past(sequence, id)
-        {
-            return None;
-        }
-        let shards = &known.route.shards;
-        let index = shards.iter().position(|it| it.range.contains(&id))?;
-        template.write(sql, &skeleton, &shards[index].schema, out);
-        Some(known.targets[index].clone())
-    }
-
-    /// Caches a plan for statements that differ only in their literals, if it is valid for them.
-    pub fn keep(
-        &self,
-        catalog: &StatementCatalog,
-        sql: &[u8],
-        (options, modes): (&LexOptions, Modes),
-        part: &Part,
-    ) {
-        let Some(known) = catalog.only() else {
-            return;
-        };
-        let mut skeleton = self.skeleton.borrow_mut();
-        if !skeleton.read(sql, options) {
-            return;
-        }
-        let mut all = known.templates.all.borrow_mut();
-        let index = all.iter().position(|it| it.is(options, modes));
-        let index = index.unwrap_or_else(|| {
-            all.push(ReadSo {
-                options: *options,
-                modes,
-                known: HashMap::default(),
-            });
-            all.len() - 1
-        });
-        let is_usable = |it: &Option<Template>| it.as_ref().is_none_or(|it| known.is_checked(it));
-        let known = &mut all[index].known;
-        if known.get(&skeleton.key[..]).is_some_and(is_usable) {
-            return;
-        }
-        if known.len() >= TEMPLATES_MAX {
-            known.clear();
-        }
-        let template = Template::of(sql, &skeleton, (options, modes), catalog, part);
-        known.insert(skeleton.key.clone().into(), template);
-    }
-
     /// The cached column definitions for statements that differ from `sql` only in literals. Stores `learnt` first.
     pub fn origins(
         &self,
@@ -443,6 +368,7 @@ impl CatalogCache {
     /// Drops the cached metadata of a keyspace after a change.
     pub fn forget(&self, keyspace: &str) {
         self.known.borrow_mut().remove(keyspace);
+        self.changes.update(|it| it + 1);
     }
 
     fn learn_table(
@@ -475,6 +401,7 @@ impl CatalogCache {
                 learn.clone()(planned_with.entry(table.to_vec()).or_default());
                 drop(planned_with);
                 known.insert(keyspace.to_owned(), Rc::clone(place));
+                self.changes.update(|it| it + 1);
             }
         }
     }
@@ -560,12 +487,6 @@ impl CachedKeyspace {
             differs(now.columns.as_ref(), before.columns.as_ref())
                 || differs(now.keys.as_ref(), before.keys.as_ref())
         })
-    }
-}
-
-impl ReadSo {
-    fn is(&self, options: &LexOptions, modes: Modes) -> bool {
-        self.options == *options && self.modes == modes
     }
 }
 

@@ -311,6 +311,7 @@ async fn verdict(
     listed.process().begin(
         "Query",
         format!("checking the tables of {}", check.keyspace).as_bytes(),
+        std::time::Instant::now(),
     );
     let inspector = Inspector::new(
         OwnAccount {

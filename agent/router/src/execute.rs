@@ -45,8 +45,7 @@ pub use self::limits::has_limits;
 pub use self::locks::ConsistentSnapshot;
 use self::merge::RowSender;
 pub use self::plan::Planned;
-use self::record::record;
-pub use self::record::record_digest;
+pub use self::record::{record, record_digest};
 use self::requests::unsharded_target;
 pub use self::requests::{COM_STMT_PREPARE, ServerStatement};
 pub use self::spelling::check_name_charset;
@@ -166,7 +165,13 @@ impl Executor<'_> {
                 .run(self.worker, self.state, &mut sink, request)
         )
         .await;
-        record(self.worker, self.state, request, result.as_ref(), started);
+        record(
+            self.worker,
+            self.state,
+            request,
+            result.as_ref(),
+            started.elapsed(),
+        );
         result
     }
 
@@ -181,7 +186,10 @@ impl Executor<'_> {
         request.keeps_insert_id = self.context.keeps_insert_id;
         self.context.spare_connection(request);
         self.context.diagnostics = None;
-        Ok(Instant::now())
+        Ok(request
+            .begun
+            .as_ref()
+            .map_or_else(Instant::now, |it| it.started))
     }
 
     /// Plans and runs a sharded statement. `is_binary`: it is prepared. The response starts at `sequence`.

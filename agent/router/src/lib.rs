@@ -5,8 +5,8 @@
 //! these imports only those after it. The router's view of the cluster is the snapshot in [`topology::Topology`]: no
 //! query waits for a coordinator.
 //!
-//! On the path of an ordinary statement, large futures are awaited as `pin!(future).await`: a plain `.await` copies
-//! them once more.
+//! The common statement takes `session::short_path`, a plain function that the thread's `net::event_loop` calls. On the
+//! full path of the others, large futures are awaited as `pin!(future).await`: a plain `.await` copies them once more.
 
 mod account;
 mod admission;
@@ -37,7 +37,7 @@ use std::io;
 use std::net::SocketAddr;
 use std::num::NonZeroU32;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
@@ -55,6 +55,7 @@ pub use self::observe::spans::Tracing;
 pub use self::observe::statement_log::audit::AuditSettings;
 pub use self::pool::PoolLimits;
 pub use self::pool::connection::Credentials;
+pub use self::pool::local_server::LocalServer;
 
 use self::backend::hold::Hold;
 use self::backend::reads::READ_WAIT_DEFAULT;
@@ -69,7 +70,7 @@ use self::observe::pulse::Pulses;
 use self::observe::recorder::Recorders;
 use self::observe::statement_log::LogFilter;
 use self::observe::statement_log::audit::Audit;
-use self::pool::connection::Access;
+use self::pool::connect::Access;
 use self::state::variables::Defaults;
 use self::topology::Topology;
 use self::users::{Directory, FileUser};
@@ -102,6 +103,10 @@ pub struct Config {
     /// The account with which the router logs in to servers.
     pub backend: Credentials,
     pub server_tls: ServerTls,
+    /// The server that the router reaches through a Unix socket.
+    pub local_server: Option<LocalServer>,
+    /// Without the short path, the full path serves every statement.
+    pub has_short_path: bool,
     /// `None`: no TLS is offered.
     pub tls: Option<Tls>,
     /// Clients without TLS are refused.
@@ -157,6 +162,8 @@ impl Config {
             users,
             backend,
             server_tls: ServerTls::Off,
+            local_server: None,
+            has_short_path: true,
             tls: None,
             is_tls_required: false,
             connections_max: CONNECTIONS_MAX_DEFAULT,
@@ -220,6 +227,9 @@ pub(crate) struct Shared {
     tracing: Option<Tracing>,
     metrics: Metrics,
     phase: watch::Sender<Phase>,
+    /// Whether `phase` is `Serving`. Reading that takes a lock which all threads share.
+    is_serving: AtomicBool,
+    has_short_path: bool,
     connections: AtomicUsize,
     processlist: Arc<Processlist>,
     /// Counts DDL in sharded keyspaces. Threads drop their cached table metadata when it changes.
@@ -255,6 +265,7 @@ impl Router {
             access: Access {
                 credentials: config.backend,
                 tls: config.server_tls,
+                local: config.local_server,
             },
             tls: config.tls,
             is_tls_required: config.is_tls_required,
@@ -284,6 +295,8 @@ impl Router {
             tracing: config.tracing,
             metrics,
             phase: watch::Sender::new(Phase::Serving),
+            is_serving: AtomicBool::new(true),
+            has_short_path: config.has_short_path,
             connections: AtomicUsize::new(0),
             processlist: Arc::default(),
             ddl_count: Arc::default(),
@@ -383,6 +396,8 @@ impl RouterHandle {
 
     fn enter(&self, phase: Phase) {
         self.shared.phase.send_replace(phase);
+        let is_serving = phase == Phase::Serving;
+        self.shared.is_serving.store(is_serving, Ordering::Release);
         self.shared.processlist.wake_all();
     }
 

@@ -3,7 +3,7 @@
 //! It never reads a MySQL packet.
 
 use std::io;
-use std::net::SocketAddr;
+use std::net::{SocketAddr, TcpStream};
 use std::pin::Pin;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -11,23 +11,25 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use socket2::{Domain, Protocol, SockRef, Socket as RawSocket, TcpKeepalive, Type};
-use tokio::net::{TcpListener, TcpStream};
-use tokio::task::{JoinHandle, LocalSet};
+use tokio::task::{JoinHandle, spawn_local};
 
 use super::Phase;
 use super::Shared;
 use super::backend::Worker;
 use super::definitions::{self, Checks};
 use super::error::RouterError;
+use super::net::event_loop;
+use super::net::polled::Polled;
 use super::net::proxy::{NoHeader, read_header};
 use super::net::socket::{Channel, Socket};
 use super::observe::deadlocks;
 use super::observe::digests::ThreadDigests;
+use super::observe::metrics::Metrics;
 use super::observe::processlist::Kill;
 use super::observe::spans::Sampler;
 use super::observe::statement_log::StatementLog;
 use super::pool::{Pool, PoolLimits};
-use super::session::{End, Session};
+use super::session::{End, KnownStatements, Session};
 
 /// The listen backlog, sized for the burst of connections from an application that starts.
 const BACKLOG: i32 = 1024;
@@ -70,21 +72,17 @@ pub fn run(
     shared: Arc<Shared>,
     checks: Option<Checks>,
 ) -> io::Result<()> {
-    let runtime = tokio::runtime::Builder::new_current_thread()
-        .enable_all()
-        .build()?;
-    let local = LocalSet::new();
-    local.spawn_local(shared.pulses.clone().beat());
-    if checks.is_some() {
-        local.spawn_local(follow_routing(Arc::clone(&shared)));
-        if let Some(leader) = shared.elsewhere.clone() {
-            local.spawn_local(deadlocks::watch(Arc::clone(&shared.processlist), leader));
+    // The loop drops the remaining sessions when it ends, which closes their clients' connections.
+    event_loop::run(async {
+        spawn_local(shared.pulses.clone().beat());
+        if checks.is_some() {
+            spawn_local(follow_routing(Arc::clone(&shared)));
+            if let Some(leader) = shared.elsewhere.clone() {
+                spawn_local(deadlocks::watch(Arc::clone(&shared.processlist), leader));
+            }
         }
-    }
-    let result = local.block_on(&runtime, serve(listener, shared, checks));
-    // Dropping the `LocalSet` drops the remaining sessions, which closes their clients' connections.
-    drop(local);
-    result
+        serve(listener, shared, checks).await
+    })?
 }
 
 /// After each change of routing: wakes the sessions whose server may have been replaced, and ends those of dropped users.
@@ -116,20 +114,24 @@ async fn serve(
     shared: Arc<Shared>,
     checks: Option<Checks>,
 ) -> io::Result<()> {
-    let listener = TcpListener::from_std(listener)?;
-    let digests = shared.digests.join();
+    let listener = Polled::new(listener)?;
+    let (digests, metrics) = (shared.digests.join(), shared.metrics.for_thread());
+    let known = Rc::<KnownStatements>::default();
     let side_limits = PoolLimits {
         connections: SIDE_CONNECTIONS_MAX.min(shared.pool.connections),
         ..shared.pool
     };
     let worker = Rc::new(Worker {
-        side: Some(Box::new(new_worker(&shared, side_limits, &digests))),
-        ..new_worker(&shared, shared.pool, &digests)
+        side: Some(Box::new(new_worker(
+            &shared,
+            side_limits,
+            (&digests, &metrics),
+        ))),
+        ..new_worker(&shared, shared.pool, (&digests, &metrics))
     });
-    let sweepers =
-        [&*worker, worker.side()].map(|it| tokio::task::spawn_local(Rc::clone(&it.pool).sweep()));
+    let sweepers = [&*worker, worker.side()].map(|it| spawn_local(Rc::clone(&it.pool).sweep()));
     if let Some(checks) = checks {
-        tokio::task::spawn_local(definitions::serve(
+        spawn_local(definitions::serve(
             Rc::clone(&worker),
             Arc::clone(&shared),
             checks,
@@ -138,8 +140,10 @@ async fn serve(
     let mut phase = shared.phase.subscribe();
     while *phase.borrow_and_update() == Phase::Serving {
         tokio::select! {
-            accepted = listener.accept() => match accepted {
-                Ok((stream, peer)) => accept(&worker, &shared, stream, peer),
+            accepted = std::future::poll_fn(|context| listener.poll_accept(context)) => match accepted {
+                Ok((stream, peer)) => if let Err(error) = accept((&worker, &known), &shared, stream, peer) {
+                    tracing::debug!(%error, %peer, "a client disconnected before its session began");
+                },
                 Err(error) => {
                     tracing::warn!(%error, "cannot accept connections on the MySQL port");
                     tokio::time::sleep(ACCEPT_RETRY_PAUSE).await;
@@ -158,12 +162,16 @@ async fn serve(
     Ok(())
 }
 
-fn new_worker(shared: &Shared, limits: PoolLimits, digests: &Arc<ThreadDigests>) -> Worker {
+fn new_worker(
+    shared: &Shared,
+    limits: PoolLimits,
+    (digests, metrics): (&Arc<ThreadDigests>, &Metrics),
+) -> Worker {
     Worker {
         topology: shared.topology.clone(),
-        pool: Pool::new(limits, shared.access.clone(), shared.metrics.clone()),
+        pool: Pool::new(limits, shared.access.clone(), metrics.clone()),
         hold: Arc::clone(&shared.hold),
-        metrics: shared.metrics.clone(),
+        metrics: metrics.clone(),
         cell: shared.cell.clone(),
         statement_time_max: shared.statement_time_max,
         client_write_time_max: shared.client_write_time_max,
@@ -180,18 +188,22 @@ fn new_worker(shared: &Shared, limits: PoolLimits, digests: &Arc<ThreadDigests>)
     }
 }
 
-fn accept(worker: &Rc<Worker>, shared: &Arc<Shared>, stream: TcpStream, peer: SocketAddr) {
-    if let Err(error) = prepare(&stream) {
-        tracing::debug!(%error, %peer, "a client disconnected before its session began");
-        return;
-    }
+fn accept(
+    (worker, known): (&Rc<Worker>, &Rc<KnownStatements>),
+    shared: &Arc<Shared>,
+    stream: TcpStream,
+    peer: SocketAddr,
+) -> io::Result<()> {
+    stream.set_nodelay(true)?;
+    SockRef::from(&stream).set_tcp_keepalive(&TcpKeepalive::new().with_time(KEEPALIVE_TIME))?;
+    let stream = Polled::new(stream.into())?;
     let count = Count::of_one_more(shared);
     shared.metrics.client_connections_accepted.inc();
     let is_too_many = shared.connections.load(Ordering::Relaxed) > shared.connections_max;
-    let (worker, shared) = (Rc::clone(worker), Arc::clone(shared));
-    tokio::task::spawn_local(async move {
+    let (thread, shared) = ((Rc::clone(worker), Rc::clone(known)), Arc::clone(shared));
+    event_loop::spawn(async move {
         // Boxed, so that the task does not keep memory for the setup while the session runs.
-        let opened = Box::pin(open(worker, shared, (stream, peer), is_too_many)).await;
+        let opened = Box::pin(open(thread, shared, (stream, peer), is_too_many)).await;
         let Some((served, peer)) = opened else {
             return;
         };
@@ -205,14 +217,14 @@ fn accept(worker: &Rc<Worker>, shared: &Arc<Shared>, stream: TcpStream, peer: So
                 tracing::info!(%peer, error = error.to_string(), "a session was closed")
             }
         }
-    });
+    })
 }
 
 /// Creates the session for a new connection, with its client's address. `None` if a load balancer just closed it.
 async fn open(
-    worker: Rc<Worker>,
+    (worker, known): (Rc<Worker>, Rc<KnownStatements>),
     shared: Arc<Shared>,
-    (stream, mut peer): (TcpStream, SocketAddr),
+    (stream, mut peer): (Polled, SocketAddr),
     is_too_many: bool,
 ) -> Option<(Pin<Box<dyn Future<Output = End>>>, SocketAddr)> {
     let mut client = Channel::new(Socket::Plain(stream));
@@ -229,14 +241,9 @@ async fn open(
     let session = Session::new(worker, shared, client, (peer, proxy), id);
     let served: Pin<Box<dyn Future<Output = End>>> = match refusal {
         Some(error) => Box::pin(session.turn_away(error)),
-        None => Box::pin(session.serve()),
+        None => Box::pin(session.serve(known)),
     };
     Some((served, peer))
-}
-
-fn prepare(stream: &TcpStream) -> io::Result<()> {
-    stream.set_nodelay(true)?;
-    SockRef::from(stream).set_tcp_keepalive(&TcpKeepalive::new().with_time(KEEPALIVE_TIME))
 }
 
 /// A guard that counts one open connection until it is dropped.

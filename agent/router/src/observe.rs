@@ -10,3 +10,4 @@ pub mod pulse;
 pub mod recorder;
 pub mod spans;
 pub mod statement_log;
+pub mod thread_counts;

@@ -4,9 +4,11 @@
 
 pub mod align;
 pub mod bucket;
+pub mod connect;
 pub mod connection;
 pub mod insert_id;
 pub mod kill;
+pub mod local_server;
 pub mod place;
 pub mod prepared;
 pub mod settings;
@@ -25,7 +27,8 @@ use vt_proto::routing::RoutingSnapshot;
 use vt_proto::topology::Endpoint;
 
 use self::bucket::{Bucket, Limit, PoolKey, Slot};
-use self::connection::{Access, ConnectError, ConnectOptions, Connection, connect};
+use self::connect::{Access, ConnectOptions, connect};
+use self::connection::{ConnectError, Connection};
 use self::place::ServerPlace;
 use self::prepared::Contents;
 use self::shares::Shares;
@@ -159,7 +162,7 @@ impl Pool {
         place: &ServerPlace,
         session: u64,
         is_brief: bool,
-    ) -> Result<Connection, CheckoutError> {
+    ) -> Result<Box<Connection>, CheckoutError> {
         let mut deadline = is_brief.then(|| Instant::now() + BRIEF_WAIT);
         let share = match &place.share {
             Some(share) => Some(self.enter_share(share, &mut deadline).await?),
@@ -188,6 +191,22 @@ impl Pool {
         };
         connection.share = share;
         Ok(connection)
+    }
+
+    /// Like `checkout`, if the connection that it would choose is idle and `adopt` takes it.
+    pub fn lend_at_once(
+        &self,
+        place: &ServerPlace,
+        session: u64,
+        adopt: impl FnOnce(&mut Connection) -> bool,
+    ) -> Option<Box<Connection>> {
+        let (bucket, share) = (&place.bucket, place.share.as_ref());
+        if !bucket.limit.may_pass() || share.is_some_and(|it| !it.may_pass()) {
+            return None;
+        }
+        let mut connection = bucket.take_if(session, adopt)?;
+        connection.share = share.and_then(Limit::reserve);
+        Some(connection)
     }
 
     async fn enter_share(
@@ -265,7 +284,7 @@ impl Pool {
         bucket: &Bucket,
         schema: Option<&Rc<str>>,
         slot: Slot,
-    ) -> Result<Connection, CheckoutError> {
+    ) -> Result<Box<Connection>, CheckoutError> {
         let options = ConnectOptions {
             endpoint: bucket.key.endpoint.clone(),
             login: bucket.key.login.clone(),
@@ -292,7 +311,7 @@ impl Pool {
     }
 
     /// Takes a connection back if it can be used again, else closes it.
-    pub fn put_back(&self, bucket: &Rc<Bucket>, mut connection: Connection) {
+    pub fn put_back(&self, bucket: &Rc<Bucket>, mut connection: Box<Connection>) {
         let now = Instant::now();
         // Do not reuse a connection that gained a default schema (it cannot be unset) or whose rights are outdated.
         let is_fit = connection.schema.is_some() == bucket.key.has_schema

@@ -13,10 +13,13 @@ mod prepared;
 mod query;
 mod replies;
 mod sharded;
+mod short_path;
 mod spans;
 mod stream;
 mod switches;
+mod waiting;
 
+use std::future::poll_fn;
 use std::io;
 use std::net::SocketAddr;
 use std::pin::pin;
@@ -28,7 +31,7 @@ use vt_sql::Traits;
 use vt_wire::Capabilities;
 use vt_wire::command::Command;
 use vt_wire::handshake::ChangeUser;
-use vt_wire::packet::{self, HEADER_LENGTH};
+use vt_wire::packet::HEADER_LENGTH;
 use vt_wire::prepared::replace_statement_id;
 use vt_wire::scanner::Answer;
 
@@ -38,10 +41,12 @@ use self::handshake::{Login, in_time};
 use self::incoming::Incoming;
 use self::memory::MemoryCharge;
 use self::replies::{Handled, Unanswered};
+pub use self::short_path::KnownStatements;
+use self::short_path::{Handover, ShortPath, Statement};
 use self::switches::{SwitchFollower, Switches, explained_by_switch};
+use super::Shared;
 use super::account::renew_account;
 use super::admission::Admission;
-use super::backend::relay::until;
 use super::backend::sink::Goal;
 use super::backend::{Failure, Request, Worker};
 use super::error::RouterError;
@@ -56,10 +61,9 @@ use super::observe::digests::DigestId;
 use super::observe::metrics::QueryKind;
 use super::observe::processlist::Kill;
 use super::rewrite::Rewriter;
-use super::state::{Broken, State, TransactionEnd};
+use super::state::{State, TransactionEnd};
 use super::transaction::{self, Transaction};
 use super::users::Needs;
-use super::{Phase, Shared};
 
 /// Why a session ended. Used only for the log.
 #[derive(Debug, thiserror::Error)]
@@ -126,10 +130,10 @@ impl Session {
         clippy::manual_async_fn,
         reason = "the future of an async fn would hold the session twice"
     )]
-    pub fn serve(mut self) -> impl Future<Output = End> {
+    pub fn serve(mut self, known: Rc<KnownStatements>) -> impl Future<Output = End> {
         async move {
             let end = match Box::pin(self.login().shake_hands()).await {
-                Ok(()) => self.serve_commands().await,
+                Ok(()) => self.serve_commands(known).await,
                 Err(end) => end,
             };
             if let End::Refused(error) = &end {
@@ -147,22 +151,42 @@ impl Session {
         self.login().turn_away(error).await
     }
 
-    async fn serve_commands(&mut self) -> End {
+    async fn serve_commands(&mut self, known: Rc<KnownStatements>) -> End {
+        let mut short_path = ShortPath::new(known);
         loop {
-            let mut incoming = match pin!(self.next_command()).await {
-                Ok(incoming) => incoming,
-                Err(end) => return end,
-            };
-            let result = pin!(self.run_command(&mut incoming)).await;
-            incoming.finish();
-            if let Err(end) = result {
+            let handover = poll_fn(|context| short_path.poll(self, context)).await;
+            // Boxed, or every idle session would carry the memory for this future.
+            if let Err(end) = Box::pin(self.take_over(handover)).await {
                 return end;
             }
         }
     }
 
-    /// Runs a command, and again if it has to be planned anew.
-    async fn run_command(&mut self, incoming: &mut Incoming) -> Result<(), End> {
+    /// The full path: serves one command, from the point to which the short path has brought it.
+    async fn take_over(&mut self, handover: Handover) -> Result<(), End> {
+        let (mut incoming, admitted) = match handover {
+            Handover::Ended(end) => return Err(end),
+            Handover::Unwritten(rest) => return Ok(self.client.write_rest(&rest).await?),
+            Handover::Statement(statement) => {
+                let Statement {
+                    incoming,
+                    request,
+                    kind,
+                } = *statement;
+                (incoming, Some((request, kind)))
+            }
+            Handover::Read(read) => return self.check_read(read).await,
+            Handover::Waiting => match pin!(self.next_command()).await? {
+                Some(incoming) => (incoming, None),
+                None => return Ok(()),
+            },
+        };
+        let result = pin!(self.run_command(&mut incoming, admitted)).await;
+        incoming.finish();
+        result
+    }
+
+    fn begin_command(&mut self, incoming: &Incoming) {
         self.switches.replans = 0;
         // Do not record the single statements of a multi-statement query: the whole query is already recorded.
         if self.shared.recorders.is_active() && self.client.channel.joiner.is_none() {
@@ -172,8 +196,24 @@ impl Session {
             self.client.answered_error = None;
             trail.begin_command(&self.state, incoming.payload());
         }
+    }
+
+    /// Runs a command, and again if it has to be planned anew. `admitted` is its request, if the short path has built it.
+    async fn run_command(
+        &mut self,
+        incoming: &mut Incoming,
+        mut admitted: Option<(Request, QueryKind)>,
+    ) -> Result<(), End> {
+        if admitted.is_none() {
+            self.begin_command(incoming);
+        }
         let result = loop {
-            let mut handled = pin!(self.dispatch(incoming)).await;
+            let mut handled = match admitted.take() {
+                Some((request, kind)) => {
+                    pin!(self.carry_out(request, incoming.reply_sequence, kind)).await
+                }
+                None => pin!(self.dispatch(incoming)).await,
+            };
             if handled.is_err() {
                 handled = Box::pin(self.answer(handled, incoming.reply_sequence)).await;
             }
@@ -188,111 +228,31 @@ impl Session {
             let (worker, state) = (&self.worker, &mut self.state);
             Box::pin(self.transaction.roll_back_victim(worker, state)).await;
         }
-        if let Some(trail) = &mut self.client.trail {
-            trail.end_command(&self.state, &result, self.client.answered_error);
-        }
-        self.end_command();
+        self.end_command(&result, Instant::now());
         result
     }
 
-    /// Waits for a complete command. A draining router ends sessions that have nothing open.
-    async fn next_command(&mut self) -> Result<Incoming, End> {
-        loop {
-            let deadline = self.transaction_deadline();
-            if deadline.is_some_and(|deadline| Instant::now() >= deadline) {
-                self.end_transaction();
-                continue;
-            }
-            match packet::whole(self.client.channel.input(), self.shared.packet_length_max) {
-                Ok(Some(whole)) => {
-                    let sequence = whole.last_sequence.wrapping_add(1);
-                    if whole.first_sequence != 0 {
-                        let error = RouterError::PacketsOutOfOrder;
-                        return Err(self.client.refuse(error, sequence).await);
-                    }
-                    let wire = self.client.channel.take(whole.wire_length);
-                    self.client.channel.begin_answer();
-                    if self.state.process.order() == Some(Kill::Connection) {
-                        return Err(self.client.refuse(RouterError::Killed, sequence).await);
-                    }
-                    return Ok(Incoming::new(wire, sequence));
-                }
-                Ok(None) => {}
-                Err(error) => return Err(Box::pin(self.client.refuse_command(error)).await),
-            }
-            let phase = *self.shared.phase.borrow();
-            let may_end = phase == Phase::Stopped
-                || (phase == Phase::Draining && !self.state.is_in_transaction());
-            if may_end && self.client.channel.input().is_empty() {
-                return Err(self.client.refuse(RouterError::Draining, 0).await);
-            }
-            let process = &self.state.process;
-            let is_killed = || process.order() == Some(Kill::Connection);
-            tokio::select! {
-                biased;
-                read = self.client.channel.fill() => {
-                    let length = self.client.channel.input().len();
-                    if let Err(error) = self.memory.hold_command(&self.state, length, &read) {
-                        self.client.channel.begin_answer();
-                        return Err(self.client.refuse(error, 1).await);
-                    }
-                    if read? == 0 {
-                        return Err(End::Quit);
-                    }
-                }
-                () = process.until(|| is_killed() || *self.shared.phase.borrow() != phase) => if is_killed() {
-                    return Err(self.client.refuse(RouterError::Killed, 0).await);
-                },
-                () = until(deadline.map(Into::into)), if deadline.is_some() => {}
-            }
-        }
-    }
-
     /// Cleans up after a command, and publishes what the session now holds to the process list.
-    fn end_command(&mut self) {
+    fn end_command(&mut self, result: &Result<(), End>, now: Instant) {
+        if let Some(trail) = &mut self.client.trail {
+            trail.end_command(&self.state, result, self.client.answered_error);
+        }
         self.state.timer = None;
         self.state.common.may_replan = false;
         self.switches.before_switch = None;
         self.context.end_command();
         self.transaction.end_command(&self.worker, &self.state);
         self.transaction_since = if self.state.is_in_transaction() {
-            self.transaction_since.or_else(|| Some(Instant::now()))
+            self.transaction_since.or(Some(now))
         } else {
             None
         };
         let kept_for = self.state.kept_for();
-        self.state.process.end(kept_for, self.transaction_since);
+        self.state
+            .process
+            .end(kept_for, self.transaction_since, now);
         self.memory.hold_kept(&self.state);
         self.recording.end_command(&self.shared, &self.state);
-    }
-
-    fn transaction_deadline(&self) -> Option<Instant> {
-        Some(self.transaction_since? + self.shared.transaction_time_max?)
-    }
-
-    /// Rolls back an expired transaction by resetting its connection. The client's next command gets the error.
-    fn end_transaction(&mut self) {
-        let limit = self.shared.transaction_time_max.unwrap_or_default();
-        tracing::info!(
-            user = %self.state.user,
-            connection = self.state.process.id,
-            limit_ms = limit.as_millis(),
-            "rolling back a transaction that was open for too long"
-        );
-        self.transaction_since = None;
-        let lease = self.state.lease.as_ref();
-        let unsure = lease.filter(|_| self.state.may_have_ended);
-        let broken = match unsure {
-            Some(lease) => Broken::Unknown {
-                replica_set: lease.place.replica_set.to_string(),
-            },
-            None => Broken::TooLong {
-                limit_ms: u64::try_from(limit.as_millis()).unwrap_or(u64::MAX),
-            },
-        };
-        self.transaction
-            .abort(&self.worker, &mut self.state, broken);
-        self.state.process.hold(self.state.kept_for(), None);
     }
 
     /// Adapts the session to new routing, and to changes of its user.
@@ -330,7 +290,9 @@ impl Session {
         if self.switches.has_news(&self.worker, &self.state) {
             Box::pin(self.follow_news(&command, sequence)).await?;
         }
-        self.state.process.begin(command.title(), command.text());
+        self.state
+            .process
+            .begin(command.title(), command.text(), Instant::now());
         match command {
             Command::Quit => Err(Unanswered::Ended(End::Quit)),
             Command::Query(sql) => {

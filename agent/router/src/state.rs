@@ -84,7 +84,7 @@ pub enum Broken {
 /// A server connection that is reserved for this session, and the server and schema that it is for.
 #[derive(Debug)]
 pub struct Lease {
-    pub connection: Connection,
+    pub connection: Box<Connection>,
     pub place: Rc<ServerPlace>,
 }
 
@@ -346,6 +346,13 @@ impl State {
             replica_set: Rc::new(place.replica_set.clone()),
             schema: place.schema.clone()?,
         })
+    }
+
+    /// The target for a prepared statement without tables. A transaction over shards may have begun on any of them.
+    #[must_use]
+    pub fn sharded_lease_target(&self) -> Option<Target> {
+        self.lease.as_ref().filter(|it| it.place.is_sharded)?;
+        self.lease_target()
     }
 
     #[must_use]

@@ -5,7 +5,7 @@
 mod alters;
 
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use arc_swap::ArcSwap;
@@ -25,6 +25,8 @@ pub struct Topology {
 #[derive(Debug)]
 struct Shared {
     current: ArcSwap<RoutingSnapshot>,
+    /// The address of `current`. No other snapshot can have it while somebody holds that one to compare it.
+    address: AtomicUsize,
     /// Whether any keyspace has routing rules. Cached here, because every statement checks it.
     has_rules: AtomicBool,
     /// Whether any keyspace is held for a workflow's switch, or has shards that are being moved.
@@ -50,6 +52,7 @@ impl Topology {
         let topology = Self {
             shared: Arc::new(Shared {
                 current: ArcSwap::from_pointee(RoutingSnapshot::default()),
+                address: AtomicUsize::new(0),
                 has_rules: AtomicBool::new(false),
                 has_holds: AtomicBool::new(false),
                 taken: watch::Sender::new(0),
@@ -117,6 +120,9 @@ impl Topology {
             .iter()
             .any(|it| it.is_held() || it.moving().is_some());
         self.shared.has_holds.store(has_holds, Ordering::Release);
+        // First the address: a session that has loaded the new snapshot must not find that the old one is current.
+        let address = Arc::as_ptr(&snapshot).addr();
+        self.shared.address.store(address, Ordering::SeqCst);
         self.shared.current.store(snapshot);
         self.shared.taken.send_modify(|count| *count += 1);
         true
@@ -171,8 +177,9 @@ impl Topology {
 
     /// Whether `snapshot` is the current one. Cheap: it changes no reference count.
     #[must_use]
+    #[inline]
     pub fn is_current(&self, snapshot: &Arc<RoutingSnapshot>) -> bool {
-        Arc::ptr_eq(&self.shared.current.load(), snapshot)
+        self.shared.address.load(Ordering::SeqCst) == Arc::as_ptr(snapshot).addr()
     }
 
     /// A receiver that is notified of every new snapshot.

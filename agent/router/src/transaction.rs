@@ -79,15 +79,10 @@ impl Transaction {
         if is_single {
             self.check_writer(own, request)?;
         }
-        if !own.is_in_transaction() {
-            self.characteristics.follow_session(&own.common.settings);
-        }
-        let is_unused = self.is_unused(own);
-        let was_unused = is_unused || !own.is_in_transaction();
-        if is_unused && !is_at_lock_holder {
+        let was_unused = self.before_request(own, request);
+        if self.is_unused(own) && !is_at_lock_holder {
             Box::pin(self.move_unused(worker, own, request)).await?;
         }
-        self.last_target.clone_from(&request.target);
         // The rare paths are boxed, so that sessions at one replica set need no memory for them.
         let result = match self.participant_for(own, request) {
             _ if is_at_lock_holder => {
@@ -113,6 +108,27 @@ impl Transaction {
         }
         self.note_start(worker, own, request, was_unused, is_done);
         result
+    }
+
+    /// Notes that a request is about to run. Returns whether no transaction has used a keyspace yet, for `note_start`.
+    pub fn before_request(&mut self, own: &State, request: &Request) -> bool {
+        if !own.is_in_transaction() {
+            self.characteristics.follow_session(&own.common.settings);
+        }
+        self.last_target.clone_from(&request.target);
+        !own.is_in_transaction() || self.is_unused(own)
+    }
+
+    /// Whether [`Self::run`] has nothing to do for a common statement on the session's own connection, apart from
+    /// `before_request` and `note_start`.
+    #[inline]
+    #[must_use]
+    pub fn is_plain(&self, own: &State) -> bool {
+        !self.is_distributed()
+            && self.lock_holder.is_none()
+            && own.pins.locks.is_empty()
+            && own.common.variables.transaction_mode != Some(Mode::Single)
+            && !self.is_unused(own)
     }
 
     /// False if the session's own connection can end the transaction, or set a savepoint, by itself.

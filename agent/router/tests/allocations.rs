@@ -36,8 +36,8 @@ const ROUNDS: usize = 5;
 const BESIDES_MAX: usize = 40;
 
 /// Allocations of all threads while the same packets are answered again and again.
-fn count(client: &mut RawClient, command: &[u8]) -> usize {
-    let mut repeater = Repeater::new(client, command);
+fn count(client: &mut RawClient, commands: &[Vec<u8>]) -> usize {
+    let mut repeater = Repeater::new(client, commands);
     repeater.ask(WARM_UP);
     // A sharded table's columns are reloaded every few seconds, which may add allocations to one measurement.
     let round = |_| {
@@ -63,15 +63,20 @@ async fn forwarded_statements_allocate_no_memory() {
         });
     });
     router.spread(&[&server], 4).await;
-    for (keyspace, is_prepared) in [("shop", false), ("shop", true), ("spread", false)] {
+    for (keyspace, is_prepared) in [
+        ("shop", false),
+        ("shop", true),
+        ("spread", false),
+        ("spread", true),
+    ] {
         let mut client = passed::session(&router, keyspace);
-        let command = if is_prepared {
+        let commands = if is_prepared {
             passed::prepared(&mut client)
         } else {
             passed::text()
         };
         let what = format!("{keyspace}, prepared: {is_prepared}");
-        let allocations = count(&mut client, &command);
+        let allocations = count(&mut client, &commands);
         println!("{what}: {allocations} allocations for {STATEMENTS} statements");
         assert!(
             allocations <= BESIDES_MAX,

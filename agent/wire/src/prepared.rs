@@ -8,7 +8,7 @@ use std::ops::Range;
 
 use crate::attributes::{null_bitmap_length, take_types, take_values};
 use crate::response::METADATA_NONE;
-use crate::values::{self, Value};
+use crate::values::{self, KeyValue, Value};
 use crate::{Capabilities, Malformed, PayloadReader};
 
 /// Offset of the statement id in EXECUTE, SEND_LONG_DATA, CLOSE, RESET and FETCH payloads.
@@ -84,7 +84,8 @@ pub struct Parameters<'a> {
     pub count: u16,
     /// The count as it was encoded in the packet, or empty if it was absent.
     written_count: &'a [u8],
-    nulls: &'a [u8],
+    /// One bit for each value, set if it is NULL.
+    pub nulls: &'a [u8],
     /// The types, with names if the client sends them. Only the first execution after a PREPARE must carry them, so
     /// they must be repeated for a statement that is prepared again on another connection.
     pub types: Option<&'a [u8]>,
@@ -155,6 +156,18 @@ impl<'a> Parameters<'a> {
         values::read(self.values, types, self.nulls, prepared, are_named, long)
     }
 
+    /// The parameter at `index`, if it is a string or an integer that is not negative. There must be no long data.
+    #[must_use]
+    pub fn key_value(
+        &self,
+        index: u16,
+        types: &[u8],
+        capabilities: Capabilities,
+    ) -> Option<KeyValue<'a>> {
+        let are_named = capabilities.contains(Capabilities::QUERY_ATTRIBUTES);
+        values::read_key(self.values, (types, are_named), self.nulls, index)
+    }
+
     /// Encodes the parameters again, with `types` included.
     #[must_use]
     pub fn with_types(&self, types: &[u8]) -> Vec<u8> {
@@ -165,6 +178,26 @@ impl<'a> Parameters<'a> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_key_is_read_behind_nulls_and_other_values_unless_it_is_negative_or_null() {
+        // NULL, the string "ab", -1 and 255 in one byte each, 258 in eight bytes, and a DOUBLE.
+        let types = [8, 0, 253, 0, 1, 0, 1, 128, 8, 0, 5, 0];
+        let values = [&b"\x02ab\xff\xff"[..], &258_u64.to_le_bytes(), &[0; 8]].concat();
+        let bytes = [&[1, 1][..], &types, &values].concat();
+        let parsed = Parameters::parse(&bytes, 6, 0, Capabilities::NONE)
+            .unwrap()
+            .unwrap();
+        let found =
+            Vec::from_iter((0..7).map(|it| parsed.key_value(it, &types, Capabilities::NONE)));
+        let [text, byte, long] = [
+            KeyValue::Text(b"ab"),
+            KeyValue::Integer(255),
+            KeyValue::Integer(258),
+        ]
+        .map(Some);
+        assert_eq!(found, [None, text, None, byte, long, None, None]);
+    }
 
     #[test]
     fn a_prepare_ok_packet_is_unchanged_by_encoding_and_parsing() {

@@ -28,6 +28,44 @@ pub enum Value {
     DateTime(String),
 }
 
+/// A parameter that can be a sharding key as it is.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum KeyValue<'a> {
+    Integer(u64),
+    /// A string in the client's character set.
+    Text(&'a [u8]),
+}
+
+/// Reads only the value at `index`, without copying it. `None` if it is NULL, negative, malformed or of another type.
+pub(crate) fn read_key<'a>(
+    values: &'a [u8],
+    (types, are_named): (&[u8], bool),
+    nulls: &[u8],
+    index: u16,
+) -> Option<KeyValue<'a>> {
+    let (mut reader, mut types) = (PayloadReader::new(values), PayloadReader::new(types));
+    let mut last = None;
+    for at in 0..=index {
+        let kind = types.u16().ok()?;
+        if are_named {
+            types.lenenc_bytes().ok()?;
+        }
+        last = match nulls.get(usize::from(at / 8))? & (1 << (at % 8)) {
+            0 => Some((kind, take_value(&mut reader, kind).ok()?)),
+            _ => None,
+        };
+    }
+    let (kind, bytes) = last?;
+    match kind & !UNSIGNED {
+        1 | 2 | 3 | 8 if kind & UNSIGNED != 0 || *bytes.last()? < 0x80 => {
+            let digits = bytes.iter().rev().map(|it| u64::from(*it));
+            Some(KeyValue::Integer(digits.fold(0, |all, it| all << 8 | it)))
+        }
+        15 | 253 | 254 => Some(KeyValue::Text(bytes)),
+        _ => None,
+    }
+}
+
 /// Reads the first `count` values. If `are_named`, a name follows each type. Long data comes from `long`, not `values`.
 pub(crate) fn read(
     values: &[u8],

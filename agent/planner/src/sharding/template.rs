@@ -201,7 +201,8 @@ impl Template {
             return None;
         };
         let mut filled = Vec::new();
-        self.write(sql, skeleton, &keyspace.shards[shard].schema, &mut filled);
+        let schema = &keyspace.shards[shard].schema;
+        self.write(sql, self.table_name(skeleton), schema, &mut filled);
         Some((shard, filled))
     }
 
@@ -209,46 +210,69 @@ impl Template {
     pub fn id(&self, sql: &[u8], skeleton: &Skeleton, options: &LexOptions) -> Option<KeyspaceId> {
         let (span, literal) = *skeleton.literals.get(self.decides)?;
         let text = span.of(sql);
-        let string;
-        let value = match (literal, self.column.kind) {
-            (TokenKind::Number, ColumnKind::Integer { min, max }) => {
-                let is_plain = text.len() < 19 && text.iter().all(u8::is_ascii_digit);
-                let digits = std::str::from_utf8(text).ok().filter(|_| is_plain)?;
-                let number: i64 = digits.parse().ok()?;
-                let min = if self.sequence.is_some() { 1 } else { min };
-                (min..=max)
-                    .contains(&i128::from(number))
-                    .then_some(number)?;
-                Value::Signed(number)
+        match literal {
+            TokenKind::Number if text.len() < 19 && text.iter().all(u8::is_ascii_digit) => {
+                let digits = text.iter().map(|it| i64::from(it - b'0'));
+                self.id_of_integer(digits.fold(0, |all, digit| all * 10 + digit))
             }
-            (TokenKind::Text, ColumnKind::Text | ColumnKind::FixedText | ColumnKind::Binary) => {
-                string = string_value(text, options);
-                if !string.is_ascii()
-                    || string.ends_with(b" ")
-                    || self.sequence.is_some()
-                    || !self.column.holds(&string)
-                {
-                    return None;
-                }
-                Value::Bytes(&string)
-            }
-            _ => return None,
+            TokenKind::Text => self.id_of_text(&string_value(text, options)),
+            _ => None,
+        }
+    }
+
+    /// The keyspace id of a key that is not negative. `None` if the column would not store the number as it is.
+    pub fn id_of_integer(&self, number: i64) -> Option<KeyspaceId> {
+        let ColumnKind::Integer { min, max } = self.column.kind else {
+            return None;
         };
+        let min = if self.sequence.is_some() { 1 } else { min };
+        (min..=max).contains(&i128::from(number)).then_some(())?;
+        self.id_of(Value::Signed(number))
+    }
+
+    /// The keyspace id of a string. `None` if the column or the client's character set might change it.
+    pub fn id_of_text(&self, text: &[u8]) -> Option<KeyspaceId> {
+        let is_stored_so = matches!(
+            self.column.kind,
+            ColumnKind::Text | ColumnKind::FixedText | ColumnKind::Binary
+        ) && text.is_ascii()
+            && !text.ends_with(b" ")
+            && self.sequence.is_none()
+            && self.column.holds(text);
+        self.id_of(is_stored_so.then_some(Value::Bytes(text))?)
+    }
+
+    fn id_of(&self, value: Value<'_>) -> Option<KeyspaceId> {
         match self.vindex.function()?.map(&[value]) {
             Destination::One(id) => Some(id),
             _ => None,
         }
     }
 
-    /// Appends the SQL to `out`, with the table name qualified by `schema`.
-    pub fn write(&self, sql: &[u8], skeleton: &Skeleton, schema: &str, out: &mut Vec<u8>) {
+    /// For an INSERT, the sequence that fills the sharding column.
+    pub fn sequence(&self) -> Option<&Sequence> {
+        self.sequence.as_ref()
+    }
+
+    /// Where the statement has the literal that determines the shard.
+    pub fn key_literal(&self, skeleton: &Skeleton) -> Option<Span> {
+        Some(skeleton.literals.get(self.decides)?.0)
+    }
+
+    /// Where the statement has the table's name.
+    pub fn table_name(&self, skeleton: &Skeleton) -> Span {
         let start = skeleton.start(self.segment);
+        Span::new(start + self.name.start, start + self.name.end)
+    }
+
+    /// Appends the SQL to `out`, with the table name at `name` qualified by `schema`.
+    pub fn write(&self, sql: &[u8], name: Span, schema: &str, out: &mut Vec<u8>) {
         out.reserve(sql.len() + schema.len() + "``.``".len());
-        out.extend_from_slice(&sql[..start + self.name.start]);
+        out.extend_from_slice(&sql[..name.start]);
         push_quoted(schema.as_bytes(), out);
         out.push(b'.');
         push_quoted(&self.table, out);
-        out.extend_from_slice(&sql[start + self.name.end..]);
+        out.extend_from_slice(&sql[name.end..]);
     }
 }
 

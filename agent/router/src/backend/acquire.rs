@@ -171,10 +171,6 @@ async fn check_reads(
 }
 
 /// Whether the session can keep using the connection that it holds.
-#[expect(
-    clippy::large_enum_variant,
-    reason = "lives for one match; a box would be an allocation for each statement of a transaction"
-)]
 enum Kept {
     Yes(Lease),
     /// The connection was released; another one is needed.
@@ -264,7 +260,12 @@ fn finishes_lock(worker: &Worker, state: &State, lease: &Lease, resolution: &Res
 
 /// Whether the connection has outdated privileges, and is kept only for warnings that this request does not read. It
 /// must be replaced, or each access error would make the session keep it again.
-fn is_outdated(state: &State, lease: &Lease, place: &ServerPlace, request: &Request) -> bool {
+pub(super) fn is_outdated(
+    state: &State,
+    lease: &Lease,
+    place: &ServerPlace,
+    request: &Request,
+) -> bool {
     let login = place.bucket.key.login.as_ref();
     state.pins.diagnostics
         && !state.is_bound()
@@ -297,7 +298,7 @@ async fn turn(
     Err(error)
 }
 
-fn wanted<'a>(state: &'a State, place: &'a ServerPlace) -> WantedState<'a> {
+pub(super) fn wanted<'a>(state: &'a State, place: &'a ServerPlace) -> WantedState<'a> {
     WantedState {
         session: state.id,
         collation: state.common.collation,
@@ -370,7 +371,7 @@ async fn checkout(
     worker: &Worker,
     state: &State,
     place: &Rc<ServerPlace>,
-) -> Result<Result<Connection, Absent>, RouterError> {
+) -> Result<Result<Box<Connection>, Absent>, RouterError> {
     loop {
         let lent = pin!(worker.pool.checkout(place, state.id, state.waits_briefly)).await;
         let mut connection = match lent {

@@ -48,6 +48,17 @@ pub enum Obstacle {
     UnknownStatement,
 }
 
+/// How much of a request was sent.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Progress {
+    Unsent,
+    /// Only this many bytes.
+    SentOnly(usize),
+    Sent,
+    /// The connection broke before everything was sent.
+    Broken,
+}
+
 pub struct Exchange<'a, 's> {
     pub worker: &'a Worker,
     pub place: &'a Rc<ServerPlace>,
@@ -59,17 +70,37 @@ pub struct Exchange<'a, 's> {
 }
 
 impl Exchange<'_, '_> {
-    pub async fn run(&mut self, request: &mut Request) -> Attempt {
-        if self.must_live && self.connection.channel.is_disturbed() {
-            return Attempt::NotRun(Obstacle::Broken);
-        }
-        let deadline = (self.worker.statement_time_max).map(|time| Instant::now() + time);
-        let prelude = match pin!(self.prepare_prelude(request, deadline)).await {
-            Ok(prelude) => prelude,
-            Err(attempt) => return attempt,
+    /// `started` and `progress` say when the short path began the attempt, and how far it has come.
+    pub async fn run(
+        &mut self,
+        request: &mut Request,
+        started: Option<Instant>,
+        progress: Progress,
+    ) -> Attempt {
+        let start = || started.unwrap_or_else(Instant::now);
+        let deadline = self.worker.statement_time_max.map(|time| start() + time);
+        let mut prelude = Vec::new();
+        let sent = match progress {
+            Progress::Unsent if self.must_live && self.connection.channel.is_disturbed() => {
+                return Attempt::NotRun(Obstacle::Broken);
+            }
+            Progress::Unsent => {
+                prelude = match pin!(self.prepare_prelude(request, deadline)).await {
+                    Ok(prelude) => prelude,
+                    Err(attempt) => return attempt,
+                };
+                Some(0)
+            }
+            Progress::SentOnly(length) => Some(length),
+            Progress::Sent => None,
+            Progress::Broken => return Attempt::NotRun(Obstacle::Broken),
         };
         self.connection.is_busy = true;
-        if pin!(self.send(&prelude, &request.wire)).await.is_err() {
+        if let Some(sent) = sent
+            && pin!(self.send(&prelude, &request.wire[sent..]))
+                .await
+                .is_err()
+        {
             return Attempt::NotRun(Obstacle::Broken);
         }
         let statement_id = match request.prepared {
@@ -197,24 +228,9 @@ impl Exchange<'_, '_> {
         let Some(id) = request.execution() else {
             return Ok(Vec::new());
         };
-        let executes = matches!(request.prepared, Some(PreparedUse::Execute(_)));
         let in_use = self.ensure_prepared(id, deadline).await?;
-        let malformed = |error: vt_wire::Malformed| Attempt::Refused(error.into());
-        replace_statement_id(&mut request.wire[HEADER_LENGTH..], in_use.id).map_err(malformed)?;
-        let mut prelude = Vec::new();
-        if executes && let Some(statement) = self.state.statements.get(&id) {
-            if !statement.long_data.is_empty() {
-                prelude.clone_from(&statement.long_data);
-                replace_ids(&mut prelude, in_use.id).map_err(malformed)?;
-            }
-            if !in_use.knows_types {
-                insert_types(&mut request.wire, statement, self.state.common.capabilities)
-                    .map_err(malformed)?;
-                let statements = &mut self.connection.statements;
-                statements.bind(in_use.number, &statement.types);
-            }
-        }
-        Ok(prelude)
+        let prelude = address_statement(self.state, self.connection, request, in_use);
+        prelude.map_err(|error| Attempt::Refused(error.into()))
     }
 
     /// Returns the server's id for a statement, and prepares it first if this connection does not have it.
@@ -311,6 +327,31 @@ impl Exchange<'_, '_> {
             NotRun::ReadOnly => Attempt::NotRun(Obstacle::ReadOnly),
         }
     }
+}
+
+/// Writes the server's statement id into the command, and the parameter types if the server lacks them. Returns the
+/// long data packets to send first.
+pub(super) fn address_statement(
+    state: &State,
+    connection: &mut Connection,
+    request: &mut Request,
+    in_use: InUse,
+) -> Result<Vec<u8>, vt_wire::Malformed> {
+    replace_statement_id(&mut request.wire[HEADER_LENGTH..], in_use.id)?;
+    let mut prelude = Vec::new();
+    if let Some(PreparedUse::Execute(id)) = request.prepared
+        && let Some(statement) = state.statements.get(&id)
+    {
+        if !statement.long_data.is_empty() {
+            prelude.clone_from(&statement.long_data);
+            replace_ids(&mut prelude, in_use.id)?;
+        }
+        if !in_use.knows_types {
+            insert_types(&mut request.wire, statement, state.common.capabilities)?;
+            connection.statements.bind(in_use.number, &statement.types);
+        }
+    }
+    Ok(prelude)
 }
 
 #[must_use]

@@ -32,7 +32,7 @@ pub fn plain_request(sql: &[u8], state: &State) -> Request {
 /// Builds a COM_QUERY request, analysed as if the session's client had sent it.
 pub fn request(sql: &[u8], state: &State) -> Result<Request, RouterError> {
     let mut request = plain_request(sql, state);
-    request.describe(analyse(sql, &state.common.lex)?);
+    request.describe(&analyse(sql, &state.common.lex)?);
     Ok(request)
 }
 

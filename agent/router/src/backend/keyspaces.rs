@@ -1,11 +1,20 @@
 //! Determines which keyspaces a statement uses, and so whether it must be planned over shards.
 
-use super::{Worker, route};
+use super::{Target, Worker, route};
 use crate::catalog;
 use crate::catalog::StatementCatalog;
 use crate::state::{Database, State};
 
 impl Worker {
+    /// The target for a statement that any shard can run: where the session's connection is, if it holds one.
+    #[must_use]
+    pub fn any_target(&self, state: &State, catalog: &StatementCatalog) -> Option<Target> {
+        state.lease_target().or_else(|| {
+            let shard = catalog.any_shard(state.database_name(), &self.topology.load())?;
+            self.catalog.target(shard).ok()
+        })
+    }
+
     /// The metadata for planning a statement on the `named` keyspaces. `None` unless one is sharded or `is_planned`.
     #[must_use]
     pub fn catalog_for(

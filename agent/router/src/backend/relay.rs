@@ -3,10 +3,12 @@
 
 use std::io;
 use std::pin::pin;
+use std::rc::Rc;
 use std::time::Duration;
 
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
+use vt_proto::ids::ReplicaSetName;
 use vt_wire::error_code;
 use vt_wire::packet::{HEADER_LENGTH, put_packet};
 use vt_wire::prepared::replace_statement_id;
@@ -23,10 +25,12 @@ use super::not_run::{NotRun, leaves_outcome_open, not_run, refuses_definer, refu
 use super::sink::{Sink, TooLong};
 use crate::catalog::Names;
 use crate::error::RouterError;
+use crate::net::socket::Channel;
 use crate::observe::processlist::Process;
 use crate::pool::connection::Connection;
 use crate::pool::kill::Running;
 use crate::pool::place::ServerPlace;
+use crate::pool::settings::Settings;
 use crate::state::{Role, State};
 
 /// How long a replaced server may take to finish a response that it has begun.
@@ -275,10 +279,8 @@ impl Relay<'_, '_> {
                 Some(Event::Ok { ok, ends_rows })
                     if ok.status.contains(ServerStatus::SESSION_STATE_CHANGED) =>
                 {
-                    if self.state.record(ok.session_state, &self.place.replica_set) {
-                        self.connection.settings = std::rc::Rc::clone(&self.state.common.settings);
-                    }
-                    changed = told(&ok, ends_rows, self.state);
+                    let server = (&self.place.replica_set, &mut self.connection.settings);
+                    changed = take_session_state(self.state, server, &ok, ends_rows);
                 }
                 Some(Event::Prepared(statement)) => *prepared = Some(statement),
                 Some(Event::LocalInfile) => {
@@ -292,7 +294,7 @@ impl Relay<'_, '_> {
             }
             ready += consumed;
             if let Some(payload) = changed {
-                ready = self.replace_packet(start, length, &payload);
+                ready = replace_packet(&mut self.connection.channel, start, length, &payload);
             }
             if let (Some(id), Some(_), true) =
                 (self.statement_id, &prepared, has_event && start == 0)
@@ -435,15 +437,6 @@ impl Relay<'_, '_> {
         }
     }
 
-    /// Replaces the payload of the packet at `start`. Returns the offset after the new packet.
-    fn replace_packet(&mut self, start: usize, length: usize, payload: &[u8]) -> usize {
-        let sequence = self.connection.channel.input()[start + HEADER_LENGTH - 1];
-        let mut packet = Vec::with_capacity(payload.len() + HEADER_LENGTH);
-        put_packet(&mut packet, sequence, payload);
-        self.connection.channel.replace(start, length, &packet);
-        start + packet.len()
-    }
-
     /// Reads more of the response, unless a replaced server takes too long or the response is no longer wanted.
     async fn fill(&mut self, sent_any: bool) -> Woken {
         // Fast path: nearly every response arrives before any other event, and needs no routing subscription or timer.
@@ -529,6 +522,34 @@ async fn becomes(
 /// Returns when the server at `place` has been replaced, so waiting for it to accept or answer is pointless.
 pub async fn given_up(worker: &Worker, place: &ServerPlace) {
     replaced(worker, place, REPLACED_BEGIN_GRACE).await;
+}
+
+/// Replaces the payload of the packet at `start`. Returns the offset after the new packet.
+pub(super) fn replace_packet(
+    server: &mut Channel,
+    start: usize,
+    length: usize,
+    payload: &[u8],
+) -> usize {
+    let sequence = server.input()[start + HEADER_LENGTH - 1];
+    let mut packet = Vec::with_capacity(payload.len() + HEADER_LENGTH);
+    put_packet(&mut packet, sequence, payload);
+    server.replace(start, length, &packet);
+    start + packet.len()
+}
+
+/// Records the changes of session state that an OK packet reports, also in the `settings` of its connection. Returns
+/// the payload for the client, if that differs.
+pub(super) fn take_session_state(
+    state: &mut State,
+    (set, settings): (&ReplicaSetName, &mut Rc<Settings>),
+    ok: &OkPacket<'_>,
+    ends_rows: bool,
+) -> Option<Vec<u8>> {
+    if state.record(ok.session_state, set) {
+        *settings = Rc::clone(&state.common.settings);
+    }
+    told(ok, ends_rows, state)
 }
 
 /// The OK packet for the client, if it must change: without the session tracking data that the client does not support

@@ -246,7 +246,7 @@ fn pin_locks(state: &mut State, request: &Request, is_error: bool) {
 pub fn keep_if_whole(
     worker: &Worker,
     state: &mut State,
-    connection: Connection,
+    connection: Box<Connection>,
     place: Rc<ServerPlace>,
 ) {
     if !connection.is_at_boundary() {

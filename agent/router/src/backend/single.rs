@@ -11,7 +11,7 @@ use vt_proto::topology::TabletKind;
 use vt_wire::scanner::Summary;
 
 use super::acquire::acquire;
-use super::attempt::{Attempt, Exchange, Obstacle};
+use super::attempt::{Attempt, Exchange, Obstacle, Progress};
 use super::retry::{Retries, wait};
 use super::settle::{after_loss, keep_if_whole, settle, survive_loss};
 use super::sink::Sink;
@@ -19,7 +19,7 @@ use super::{Failure, Request, Worker};
 use crate::error::RouterError;
 use crate::pool::connection::Connection;
 use crate::pool::place::ServerPlace;
-use crate::spans::Server;
+use crate::spans::{Server, Span};
 use crate::state::{Lease, Role, State};
 
 /// Runs `request` and sends its response to `sink`.
@@ -32,12 +32,16 @@ pub async fn run(
     let mut retries = Retries::default();
     loop {
         let since = request.span.is_some().then(Instant::now);
-        let lease = pin!(acquire(worker, state, request, &mut retries)).await?;
+        let (lease, started, progress) = match request.begun.take() {
+            Some(begun) => (begun.lease, Some(begun.started.into()), begun.progress),
+            None => {
+                let lease = pin!(acquire(worker, state, request, &mut retries)).await?;
+                (lease, None, Progress::Unsent)
+            }
+        };
         let (mut connection, place) = (lease.connection, lease.place);
         if let (Some(span), Some(since)) = (&mut request.span, since) {
-            span.attempts += 1;
-            span.waited += since.elapsed();
-            span.server = Some(server(&place, &connection));
+            note_attempt(span, since, &place, &connection);
         }
         let mut exchange = Exchange {
             worker,
@@ -47,7 +51,7 @@ pub async fn run(
             state,
             must_live: !request.is_read_only || retries.was_lost,
         };
-        let attempt = pin!(exchange.run(request)).await;
+        let attempt = pin!(exchange.run(request, started, progress)).await;
         let why = match attempt {
             Attempt::Answered(summary) => {
                 let lease = Lease { connection, place };
@@ -94,9 +98,11 @@ pub async fn run(
     }
 }
 
-/// Describes the server for a tracing span.
-fn server(place: &ServerPlace, connection: &Connection) -> Server {
-    Server {
+/// Adds an attempt to a tracing span: its server, and its wait for a connection.
+fn note_attempt(span: &mut Span, since: Instant, place: &ServerPlace, connection: &Connection) {
+    span.attempts += 1;
+    span.waited += since.elapsed();
+    span.server = Some(Server {
         endpoint: place.endpoint().clone(),
         role: match place.kind {
             None => Role::Primary.name(),
@@ -104,7 +110,7 @@ fn server(place: &ServerPlace, connection: &Connection) -> Server {
             Some(TabletKind::Rdonly) => Role::Rdonly.name(),
         },
         connection: connection.number,
-    }
+    });
 }
 
 /// Prepares for the retry of an attempt, and waits if necessary.

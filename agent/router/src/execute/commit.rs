@@ -26,7 +26,13 @@ impl Executor<'_> {
                 .transaction
                 .roll_back(worker, self.state, request, &mut answer)
                 .await;
-            record(self.worker, self.state, request, result.as_ref(), started);
+            record(
+                self.worker,
+                self.state,
+                request,
+                result.as_ref(),
+                started.elapsed(),
+            );
             return result.map(|_| answer);
         }
         if self.transaction.has_open_part(self.state)
@@ -37,7 +43,13 @@ impl Executor<'_> {
                 // If the transaction was lost meanwhile, the client's COMMIT ends it.
                 self.state.broken = None;
             }
-            record(self.worker, self.state, request, Err(&failure), started);
+            record(
+                self.worker,
+                self.state,
+                request,
+                Err(&failure),
+                started.elapsed(),
+            );
             return Err(failure);
         }
         let by_client = (&mut *request, Committer::Client);
@@ -50,7 +62,7 @@ impl Executor<'_> {
             self.state,
             request,
             result.as_ref().map(|it| &it.0),
-            started,
+            started.elapsed(),
         );
         let (summary, is_committed) = result?;
         // Delete unused lookup rows, unless there are errors or warnings, which further statements would overwrite.
@@ -74,7 +86,7 @@ impl Executor<'_> {
             self.state,
             &mut request,
             result.as_ref().map(|it| &it.0),
-            started,
+            started.elapsed(),
         );
         without_error((result?.0, answer)).map(drop)
     }

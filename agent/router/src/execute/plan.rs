@@ -343,11 +343,7 @@ impl Executor<'_> {
             true => self.transaction.last_target(),
             // Without a target the statement goes to the first shard, where all sessions hold their GET_LOCK() locks.
             false if catalog.chosen.is_some() || concerns_lock(analysis.traits) => None,
-            false => self.state.lease_target().or_else(|| {
-                let shard =
-                    catalog.any_shard(self.state.database_name(), &self.worker.topology.load())?;
-                self.worker.catalog.target(shard).ok()
-            }),
+            false => self.worker.any_target(self.state, catalog),
         }
     }
 

@@ -11,15 +11,15 @@ use crate::observe::statement_log::LogReason;
 use crate::spans::{Problem, Span};
 use crate::state::State;
 
-pub(super) fn record(
+pub fn record(
     worker: &Worker,
     state: &State,
     request: &mut Request,
     result: Result<&Summary, &Failure>,
-    started: Instant,
+    elapsed: Duration,
 ) {
-    let (elapsed, summary) = (started.elapsed(), result.ok());
-    worker.metrics.latency.observe(elapsed.as_secs_f64());
+    let summary = result.ok();
+    worker.metrics.own.observe_latency(elapsed);
     if let Some(digest) = request.digest {
         let outcome = DigestSample {
             elapsed,
@@ -37,6 +37,7 @@ pub(super) fn record(
     }
 }
 
+#[cold]
 fn end_span(
     worker: &Worker,
     state: &State,
@@ -80,9 +81,18 @@ fn end_span(
 /// Records a statement's outcome. A slow or sampled one is also logged, as its digest: literals must not be logged.
 pub fn record_digest(worker: &Worker, state: &State, digest: DigestId, outcome: DigestSample) {
     worker.digests.record(digest, outcome);
-    let Some(line) = worker.statement_log.admit(outcome.elapsed, Instant::now()) else {
-        return;
-    };
+    if let Some(line) = worker.statement_log.admit(outcome.elapsed, Instant::now) {
+        log(worker, state, (digest, outcome), line);
+    }
+}
+
+#[cold]
+fn log(
+    worker: &Worker,
+    state: &State,
+    (digest, outcome): (DigestId, DigestSample),
+    line: LogReason,
+) {
     let Some(name) = worker.digests.name(digest) else {
         return;
     };

@@ -8,17 +8,17 @@ use std::cell::RefCell;
 use std::future::Future;
 use std::io::{self, Read};
 use std::pin::{Pin, pin};
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, ready};
 
 use rustls::pki_types::CertificateDer;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, ReadBuf};
-use tokio::net::TcpStream;
 use tokio_rustls::{client, server};
 use vt_wire::compression::Algorithm;
 use vt_wire::joiner::Joiner;
 
 use self::packed::Packed;
 use super::memory::Share;
+use super::polled::Polled;
 
 /// The capacity of a new buffer: many times the size of a point query and its response.
 const BUFFER_LENGTH: usize = 16 << 10;
@@ -39,6 +39,7 @@ pub fn lend_buffer() -> Vec<u8> {
 }
 
 /// Returns a buffer to the thread's pool, or frees it if it is too small or has grown large.
+#[inline]
 pub fn give_back(mut buffer: Vec<u8>) {
     if buffer.capacity() < BUFFER_LENGTH || buffer.capacity() > BUFFER_LENGTH_LARGE {
         return;
@@ -52,12 +53,12 @@ pub fn give_back(mut buffer: Vec<u8>) {
     });
 }
 
-/// A TCP stream, with or without TLS.
+/// A connection, with or without TLS.
 #[derive(Debug)]
 pub enum Socket {
-    Plain(TcpStream),
-    Tls(Box<server::TlsStream<TcpStream>>),
-    TlsToServer(Box<client::TlsStream<TcpStream>>),
+    Plain(Polled),
+    Tls(Box<server::TlsStream<Polled>>),
+    TlsToServer(Box<client::TlsStream<Polled>>),
     /// Protocol compression on top of one of the other variants.
     Packed(Box<Packed>),
     /// The stream was taken out; every use fails.
@@ -100,6 +101,7 @@ impl AsyncRead for Socket {
 }
 
 impl AsyncWrite for Socket {
+    #[inline]
     fn poll_write(
         self: Pin<&mut Self>,
         cx: &mut Context<'_>,
@@ -133,6 +135,14 @@ impl AsyncWrite for Socket {
             Self::Closed => Poll::Ready(Err(io::ErrorKind::NotConnected.into())),
         }
     }
+}
+
+/// How much a write without waiting has achieved.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Written {
+    All,
+    /// The socket took this many bytes. [`Channel::write`] must follow even if none are left, to flush them.
+    Only(usize),
 }
 
 /// A socket with its input buffer.
@@ -191,23 +201,35 @@ impl Channel {
     }
 
     /// Reads more input, and returns 0 at the end of the stream. Cancel-safe: no bytes are lost.
-    pub async fn fill(&mut self) -> io::Result<usize> {
+    pub fn fill(&mut self) -> impl Future<Output = io::Result<usize>> {
+        std::future::poll_fn(|context| self.poll_fill(context))
+    }
+
+    #[inline]
+    pub fn poll_fill(&mut self, context: &mut Context<'_>) -> Poll<io::Result<usize>> {
+        if let Socket::Plain(stream) = &self.socket
+            && self.input.capacity() == 0
+        {
+            ready!(stream.poll_readable(context));
+        }
+        self.poll_read(context)
+    }
+
+    fn poll_read(&mut self, context: &mut Context<'_>) -> Poll<io::Result<usize>> {
         self.make_room();
-        std::future::poll_fn(|cx| {
-            if self.input.capacity() == 0 {
-                self.input = lend_buffer();
-            }
-            let polled = pin!(self.socket.read_buf(&mut self.input)).poll(cx);
-            match &polled {
-                Poll::Pending if self.input.is_empty() => {
-                    give_back(std::mem::take(&mut self.input))
-                }
-                Poll::Ready(Ok(_)) => self.was_filled = self.input.len() == self.input.capacity(),
-                _ => {}
-            }
-            polled
-        })
-        .await
+        if self.input.capacity() == 0 {
+            self.input = lend_buffer();
+        }
+        let polled = match &mut self.socket {
+            Socket::Plain(stream) => stream.poll_append(context, &mut self.input),
+            socket => pin!(socket.read_buf(&mut self.input)).poll(context),
+        };
+        match &polled {
+            Poll::Pending => self.rest(),
+            Poll::Ready(Ok(_)) => self.was_filled = self.input.len() == self.input.capacity(),
+            Poll::Ready(Err(_)) => {}
+        }
+        polled
     }
 
     /// Returns when the peer has closed the connection. If the peer has sent data, it never returns, because a close
@@ -221,6 +243,12 @@ impl Channel {
         if !self.input.is_empty() || has_sent(self.fill().await) {
             std::future::pending::<()>().await;
         }
+    }
+
+    /// Like one poll of [`Self::closed`], for a connection without compression.
+    #[inline]
+    pub fn has_closed(&mut self, context: &mut Context<'_>) -> bool {
+        self.input.is_empty() && matches!(self.poll_fill(context), Poll::Ready(Ok(0) | Err(_)))
     }
 
     /// Reads at most `limit` bytes, so that the rest stays in the socket: a client may start its TLS handshake right
@@ -279,6 +307,26 @@ impl Channel {
         self.socket.flush().await
     }
 
+    /// Writes without waiting. There must be no joiner.
+    #[inline]
+    pub fn write_at_once(
+        &mut self,
+        bytes: &[u8],
+        context: &mut Context<'_>,
+    ) -> io::Result<Written> {
+        let Poll::Ready(length) = Pin::new(&mut self.socket).poll_write(context, bytes)? else {
+            return Ok(Written::Only(0));
+        };
+        let is_sent = length == bytes.len()
+            && (matches!(self.socket, Socket::Plain(_))
+                || Pin::new(&mut self.socket).poll_flush(context)?.is_ready());
+        Ok(if is_sent {
+            Written::All
+        } else {
+            Written::Only(length)
+        })
+    }
+
     /// Sends the first `length` bytes of the input to `other`, and consumes them.
     pub async fn forward(&mut self, length: usize, other: &mut Self) -> io::Result<()> {
         other
@@ -291,16 +339,15 @@ impl Channel {
     /// Whether the server has closed this idle connection, or sent unexpected data on it.
     #[must_use]
     pub fn is_disturbed(&mut self) -> bool {
-        let mut byte = [0];
-        let is_quiet = |read: io::Result<usize>| matches!(read, Err(error) if error.kind() == io::ErrorKind::WouldBlock);
         !self.input.is_empty()
             || match &mut self.socket {
-                Socket::Plain(stream) => !is_quiet(stream.try_read(&mut byte)),
+                Socket::Plain(stream) => !stream.is_quiet(),
                 // Check both the decrypted data left from the last response, and the socket for newer data.
                 Socket::TlsToServer(stream) => {
                     let (stream, session) = stream.get_mut();
-                    !is_quiet(session.reader().read(&mut byte))
-                        || !is_quiet(stream.try_read(&mut byte))
+                    let read = session.reader().read(&mut [0]);
+                    !read.is_err_and(|it| it.kind() == io::ErrorKind::WouldBlock)
+                        || !stream.is_quiet()
                 }
                 Socket::Tls(_) | Socket::Packed(_) | Socket::Closed => false,
             }
@@ -315,7 +362,7 @@ impl Channel {
 
     /// Takes the bare stream out, for the start of TLS. Refused when bytes were read past the request
     /// for TLS: they came in clear text and must not count as if protected.
-    pub fn take_plain(&mut self) -> Option<TcpStream> {
+    pub fn take_plain(&mut self) -> Option<Polled> {
         if !self.input.is_empty() || !matches!(self.socket, Socket::Plain(_)) {
             return None;
         }
@@ -362,8 +409,12 @@ impl Channel {
 impl Channel {
     /// Replaces `length` bytes at `start` of the unused input by `bytes`.
     pub fn replace(&mut self, start: usize, length: usize, bytes: &[u8]) {
-        let from = self.used + start;
+        let (from, old_end) = (self.used + start, self.input.len());
+        let new_end = old_end - length + bytes.len();
+        self.input.resize(new_end.max(old_end), 0);
         self.input
-            .splice(from..from + length, bytes.iter().copied());
+            .copy_within(from + length..old_end, from + bytes.len());
+        self.input.truncate(new_end);
+        self.input[from..from + bytes.len()].copy_from_slice(bytes);
     }
 }

@@ -8,16 +8,13 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Instant;
 
 use prometheus_client::encoding::{EncodeLabelSet, EncodeLabelValue};
+use prometheus_client::metrics::MetricType;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
-use prometheus_client::metrics::histogram::Histogram;
 use prometheus_client::registry::{Registry, Unit};
 
-/// Bounds of the latency histogram, in seconds: from a cached point read to a slow report.
-const LATENCY_BUCKETS: [f64; 14] = [
-    0.0001, 0.00025, 0.0005, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.5, 1.0, 5.0, 30.0,
-];
+use super::thread_counts::{AllThreads, Count, ThreadCounts};
 
 /// The most keyspaces whose failures are counted separately.
 const KEYSPACES_MAX: usize = 1_000;
@@ -33,6 +30,15 @@ pub enum QueryKind {
     execute,
     local,
 }
+
+const QUERY_KINDS: [QueryKind; 6] = [
+    QueryKind::read,
+    QueryKind::write,
+    QueryKind::transaction,
+    QueryKind::prepare,
+    QueryKind::execute,
+    QueryKind::local,
+];
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
 pub struct QueryLabels {
@@ -104,38 +110,26 @@ pub struct PoolLabels {
 pub struct Metrics {
     pub client_connections: Gauge,
     pub client_connections_accepted: Counter,
-    pub queries: Family<QueryLabels, Counter>,
     pub errors: Family<ErrorLabels, Counter>,
     pub reads_of_own_writes: Family<ReadLabels, Counter>,
-    pub pool: Family<PoolLabels, Gauge>,
     pub pool_wait_seconds: Counter<f64, AtomicU64>,
     pub held: Gauge,
     pub held_seconds: Counter<f64, AtomicU64>,
-    pub latency: Histogram,
     pub plans_made: Counter,
-    pub plans_reused: Counter,
     atomic_commits: Family<CommitLabels, Counter>,
     pub deadlocks: Counter,
     pub audit_lines_dropped: Counter,
     /// The errors that the cluster has caused, by the current database of the session. For the console, not for Prometheus.
     failures: Arc<Mutex<BTreeMap<String, u64>>>,
     started: Instant,
-    /// One counter for each kind, looked up once: the hot path takes no lock.
-    by_kind: [Counter; 6],
+    /// The counters of the thread that this clone is for; see [`Metrics::for_thread`].
+    pub own: Arc<ThreadCounts>,
+    threads: AllThreads,
 }
 
 impl Default for Metrics {
     fn default() -> Self {
-        let queries = Family::<QueryLabels, Counter>::default();
-        let kinds = [
-            QueryKind::read,
-            QueryKind::write,
-            QueryKind::transaction,
-            QueryKind::prepare,
-            QueryKind::execute,
-            QueryKind::local,
-        ];
-        let by_kind = kinds.map(|kind| queries.get_or_create(&QueryLabels { kind }).clone());
+        let threads = AllThreads::default();
         // Create all series up front: Prometheus sees no increase in a series that starts with its first event.
         let errors = Family::<ErrorLabels, Counter>::default();
         for class in [
@@ -157,22 +151,19 @@ impl Default for Metrics {
         Self {
             client_connections: Gauge::default(),
             client_connections_accepted: Counter::default(),
-            queries,
             errors,
             reads_of_own_writes: Family::default(),
-            pool: Family::default(),
             pool_wait_seconds: Counter::default(),
             held: Gauge::default(),
             held_seconds: Counter::default(),
-            latency: Histogram::new(LATENCY_BUCKETS),
             plans_made: Counter::default(),
-            plans_reused: Counter::default(),
             atomic_commits,
             deadlocks: Counter::default(),
             audit_lines_dropped: Counter::default(),
             failures: Arc::default(),
             started: Instant::now(),
-            by_kind,
+            own: threads.join(),
+            threads,
         }
     }
 }
@@ -192,18 +183,13 @@ impl Metrics {
             "Statements in sharded keyspaces that were parsed and planned",
             self.plans_made.clone(),
         );
-        registry.register(
-            "plans_reused",
-            "Statements in sharded keyspaces that used a cached plan",
-            self.plans_reused.clone(),
-        );
+        self.register_sums(registry);
         self.register_transactions(registry);
         registry.register(
             "audit_lines_dropped",
             "Lines of the SQL audit log that were dropped because its queue was full",
             self.audit_lines_dropped.clone(),
         );
-        registry.register("queries", "Statements by kind", self.queries.clone());
         registry.register(
             "errors",
             "Errors sent to applications by class",
@@ -213,11 +199,6 @@ impl Metrics {
             "reads_of_own_writes",
             "Reads that waited for a replica to catch up with their session's writes, by outcome",
             self.reads_of_own_writes.clone(),
-        );
-        registry.register(
-            "pool_connections",
-            "Connections to servers by state",
-            self.pool.clone(),
         );
         registry.register_with_unit(
             "pool_wait",
@@ -236,12 +217,63 @@ impl Metrics {
             Unit::Seconds,
             self.held_seconds.clone(),
         );
+    }
+
+    /// Adds the metrics that each thread counts by itself.
+    fn register_sums(&self, registry: &mut Registry) {
+        let counter = |encode| self.threads.metric(MetricType::Counter, encode);
+        let by_kind = counter(|threads, mut encoder| {
+            QUERY_KINDS.into_iter().try_for_each(|kind| {
+                let labels = QueryLabels { kind };
+                threads.encode_counter(encoder.encode_family(&labels)?, |it| {
+                    &it.queries[kind as usize]
+                })
+            })
+        });
+        registry.register("queries", "Statements by kind", by_kind);
+        registry.register(
+            "plans_reused",
+            "Statements in sharded keyspaces that used a cached plan",
+            counter(|threads, encoder| threads.encode_counter(encoder, |it| &it.plans_reused)),
+        );
+        registry.register(
+            "short_path_queries",
+            "Statements that the short path served from start to end",
+            counter(|threads, encoder| threads.encode_counter(encoder, |it| &it.short_path)),
+        );
+        let by_state = self
+            .threads
+            .metric(MetricType::Gauge, |threads, mut encoder| {
+                [PoolState::open, PoolState::idle]
+                    .into_iter()
+                    .try_for_each(|state| {
+                        let count = threads.sum(|it| it.pool[state as usize].get());
+                        encoder
+                            .encode_family(&PoolLabels { state })?
+                            .encode_gauge(&count)
+                    })
+            });
+        registry.register(
+            "pool_connections",
+            "Connections to servers by state",
+            by_state,
+        );
         registry.register_with_unit(
             "query_latency",
             "Time from a statement's arrival to the end of its answer",
             Unit::Seconds,
-            self.latency.clone(),
+            self.threads
+                .metric(MetricType::Histogram, AllThreads::encode_latency),
         );
+    }
+
+    /// A clone for one more thread, with counters of its own for what every statement changes.
+    #[must_use]
+    pub fn for_thread(&self) -> Self {
+        Self {
+            own: self.threads.join(),
+            ..self.clone()
+        }
     }
 
     fn register_transactions(&self, registry: &mut Registry) {
@@ -267,7 +299,9 @@ impl Metrics {
     #[must_use]
     pub fn summary(&self) -> String {
         let uptime = self.started.elapsed().as_secs();
-        let questions: u64 = self.by_kind.iter().map(Counter::get).sum();
+        let questions: u64 = self
+            .threads
+            .sum(|it| it.queries.iter().map(Count::get).sum::<u64>());
         format!(
             "Uptime: {uptime}  Threads: {}  Questions: {questions}  Held statements: {}  Queries per second avg: {:.3}",
             self.client_connections.get(),
@@ -277,7 +311,7 @@ impl Metrics {
     }
 
     pub fn count_query(&self, kind: QueryKind) {
-        self.by_kind[kind as usize].inc();
+        self.own.queries[kind as usize].add(1);
     }
 
     pub fn count_error(&self, class: ErrorClass) {
@@ -302,6 +336,42 @@ impl Metrics {
 
     #[must_use]
     pub fn pool_gauge(&self, state: PoolState) -> Gauge {
-        self.pool.get_or_create(&PoolLabels { state }).clone()
+        self.own.pool[state as usize].clone()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::*;
+
+    #[test]
+    fn a_scrape_adds_up_the_counters_of_all_threads() {
+        let (metrics, mut registry) = (Metrics::default(), Registry::default());
+        metrics.register(&mut registry);
+        for micros in [250, 251, 40_000_000] {
+            let thread = metrics.for_thread();
+            thread.count_query(QueryKind::write);
+            thread.pool_gauge(PoolState::idle).inc();
+            thread.own.observe_latency(Duration::from_micros(micros));
+        }
+        let mut text = String::new();
+        prometheus_client::encoding::text::encode(&mut text, &registry).unwrap();
+        for line in [
+            r#"queries_total{kind="read"} 0"#,
+            r#"queries_total{kind="write"} 3"#,
+            r#"pool_connections{state="idle"} 3"#,
+            r#"query_latency_seconds_bucket{le="0.0001"} 0"#,
+            r#"query_latency_seconds_bucket{le="0.00025"} 1"#,
+            r#"query_latency_seconds_bucket{le="30.0"} 2"#,
+            r#"query_latency_seconds_bucket{le="+Inf"} 3"#,
+            "query_latency_seconds_sum 40.000501",
+        ] {
+            assert!(
+                text.lines().any(|it| it == line),
+                "{line} is not in:\n{text}"
+            );
+        }
     }
 }

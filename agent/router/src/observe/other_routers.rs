@@ -142,7 +142,8 @@ mod tests {
     fn sessions_are_shown_to_their_user_and_to_administrators() {
         let list = Arc::new(Processlist::default());
         let (_shop, app) = (listed(&list, 7, "shop"), listed(&list, 8, "app"));
-        app.process().begin("Query", &[b'x'; 300]);
+        app.process()
+            .begin("Query", &[b'x'; 300], std::time::Instant::now());
         let seen = |user, full| {
             let asked = question(user, What::List(ListSessions { full }));
             let rows = answer(&list, &asked).sessions.into_iter();
@@ -160,7 +161,7 @@ mod tests {
         let ids = 0..u32::try_from(ROWS_MAX).unwrap() + 2;
         let all: Vec<_> = ids.map(|id| listed(&list, id, "app")).collect();
         let last = all.last().unwrap().process();
-        last.begin("Query", b"SELECT SLEEP(9)");
+        last.begin("Query", b"SELECT SLEEP(9)", std::time::Instant::now());
         let told = answer(
             &list,
             &question("app", What::List(ListSessions { full: false })),

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicU8, AtomicU32, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::task::Poll;
+use std::task::{Poll, Waker};
 use std::time::{Duration, Instant};
 
 use atomic_waker::AtomicWaker;
@@ -330,13 +330,18 @@ impl Process {
     pub fn until(&self, mut holds: impl FnMut() -> bool) -> impl Future<Output = ()> {
         std::future::poll_fn(move |context| {
             // Register the waker before checking the condition, so that no change in between is missed.
-            self.waker.register(context.waker());
+            self.wake_at_news(context.waker());
             if holds() {
                 Poll::Ready(())
             } else {
                 Poll::Pending
             }
         })
+    }
+
+    /// Has the task woken at the next event of those that [`Self::until`] names.
+    pub fn wake_at_news(&self, waker: &Waker) {
+        self.waker.register(waker);
     }
 
     /// Returns when the running statement is killed.
@@ -359,12 +364,12 @@ impl Process {
     }
 
     /// Records the start of a command, and clears a KILL QUERY that was meant for the previous one.
-    pub fn begin(&self, command: &'static str, text: &[u8]) {
+    pub fn begin(&self, command: &'static str, text: &[u8], now: Instant) {
         let mut activity = self.lock();
         self.go_on();
         self.deadlock.store(NO_VICTIM, Ordering::Release);
         activity.command = command;
-        activity.since = Instant::now();
+        activity.since = now;
         activity.text.clear();
         activity
             .text
@@ -372,10 +377,10 @@ impl Process {
     }
 
     /// Records the end of a command, and what the session still holds.
-    pub fn end(&self, kept_for: KeptFor, transaction_since: Option<Instant>) {
+    pub fn end(&self, kept_for: KeptFor, transaction_since: Option<Instant>, now: Instant) {
         let mut activity = self.lock();
         activity.command = IDLE;
-        activity.since = Instant::now();
+        activity.since = now;
         if transaction_since.is_some() && !activity.text.is_empty() {
             let activity = &mut *activity;
             std::mem::swap(&mut activity.text, &mut activity.last_text);
@@ -468,12 +473,12 @@ mod tests {
         let list = Arc::new(Processlist::default());
         let listed = listed(&list, 1);
         let process = listed.process();
-        process.begin("Query", b"SELECT SLEEP(9)");
+        process.begin("Query", b"SELECT SLEEP(9)", Instant::now());
         assert!(!is_over(process.interrupted()));
         process.kill(Kill::Query);
         assert!(is_over(process.interrupted()) && !is_over(process.ended()));
-        process.end(KeptFor::default(), None);
-        process.begin("Query", b"SELECT 1");
+        process.end(KeptFor::default(), None, Instant::now());
+        process.begin("Query", b"SELECT 1", Instant::now());
         assert!(!is_over(process.interrupted()));
         assert_eq!(process.activity().text, b"SELECT 1");
     }
@@ -485,7 +490,7 @@ mod tests {
         let process = listed.process();
         process.kill(Kill::Connection);
         process.kill(Kill::Query);
-        process.begin("Query", &[b'x'; 2 * TEXT_LENGTH_MAX]);
+        process.begin("Query", &[b'x'; 2 * TEXT_LENGTH_MAX], Instant::now());
         assert!(is_over(process.interrupted()) && is_over(process.ended()));
         assert_eq!(process.activity().text.len(), TEXT_LENGTH_MAX);
     }

@@ -59,13 +59,13 @@ impl StatementLog {
     }
 
     /// Whether to log a statement that took `elapsed`, and as which kind of line.
-    pub fn admit(&self, elapsed: Duration, now: Instant) -> Option<LogReason> {
+    pub fn admit(&self, elapsed: Duration, now: impl FnOnce() -> Instant) -> Option<LogReason> {
         let is_sample = self.is_sample();
         if self.wanted.slow.is_some_and(|limit| elapsed >= limit) {
-            let left_out = self.slow.admit(now)?;
+            let left_out = self.slow.admit(now())?;
             return Some(LogReason::Slow { left_out });
         }
-        let left_out = is_sample.then(|| self.samples.admit(now)).flatten()?;
+        let left_out = is_sample.then(|| self.samples.admit(now())).flatten()?;
         Some(LogReason::Sample { left_out })
     }
 
@@ -120,17 +120,17 @@ mod tests {
         let start = Instant::now();
         let line = |left_out| Some(LogReason::Slow { left_out });
         let fast = SLOW.saturating_sub(Duration::from_micros(1));
-        assert_eq!(log.admit(fast, start), None);
+        assert_eq!(log.admit(fast, || start), None);
         for _ in 0..SLOW_LINES_MAX {
-            assert_eq!(log.admit(SLOW, start), line(0));
+            assert_eq!(log.admit(SLOW, || start), line(0));
         }
         for _ in 0..7 {
-            assert_eq!(log.admit(SLOW, start + PERIOD / 2), None);
+            assert_eq!(log.admit(SLOW, || start + PERIOD / 2), None);
         }
-        assert_eq!(log.admit(SLOW, start + PERIOD), line(7));
-        assert_eq!(log.admit(SLOW, start + PERIOD), line(0));
+        assert_eq!(log.admit(SLOW, || start + PERIOD), line(7));
+        assert_eq!(log.admit(SLOW, || start + PERIOD), line(0));
         let none = StatementLog::new(LogFilter::default());
-        assert_eq!(none.admit(SLOW, start), None);
+        assert_eq!(none.admit(SLOW, || start), None);
     }
 
     #[test]
@@ -143,7 +143,7 @@ mod tests {
         let fast = Duration::ZERO;
         let lines = [fast, fast, fast, fast, SLOW, SLOW, fast, fast, fast];
         let lines: String = lines
-            .map(|elapsed| match log.admit(elapsed, now) {
+            .map(|elapsed| match log.admit(elapsed, || now) {
                 None => '-',
                 Some(LogReason::Slow { .. }) => 'S',
                 Some(LogReason::Sample { .. }) => 's',
@@ -156,9 +156,9 @@ mod tests {
             slow: None,
             one_of: NonZeroU32::new(1),
         });
-        let lines = (0..SAMPLE_LINES_MAX + 5).filter_map(|_| all.admit(fast, now));
+        let lines = (0..SAMPLE_LINES_MAX + 5).filter_map(|_| all.admit(fast, || now));
         assert_eq!(lines.count() as u32, SAMPLE_LINES_MAX);
-        let next = all.admit(fast, now + PERIOD);
+        let next = all.admit(fast, || now + PERIOD);
         assert_eq!(next, Some(LogReason::Sample { left_out: 5 }));
     }
 }

@@ -76,19 +76,32 @@ impl Batch {
 
 /// Sets `connection` to the session's state, and makes the session its owner.
 pub async fn align(connection: &mut Connection, wanted: WantedState<'_>) -> Result<(), AlignError> {
-    let is_own = connection.owner == Some(wanted.session);
-    let same_schema = connection.schema.as_deref() == schema_for(connection, &wanted);
-    if is_own
-        && !connection.needs_reset
-        && same_schema
-        && takes_several(connection.capabilities) == takes_several(wanted.capabilities)
-        && Rc::ptr_eq(&connection.settings, wanted.settings)
-        && connection.insert_id.is_for(wanted.insert_id)
-    {
+    if adopt(connection, &wanted) {
         return Ok(());
     }
     // Boxed, or every idle session would carry the memory for this future.
     Box::pin(change(connection, wanted)).await
+}
+
+/// Makes the session the connection's owner, if that needs no command to the server. Returns whether it did.
+#[inline]
+pub fn adopt(connection: &mut Connection, wanted: &WantedState<'_>) -> bool {
+    let is_alike = !connection.needs_reset
+        && connection.schema.as_deref() == schema_for(connection, wanted)
+        && takes_several(connection.capabilities) == takes_several(wanted.capabilities)
+        && connection.insert_id.is_for(wanted.insert_id);
+    if connection.owner == Some(wanted.session) {
+        return is_alike && Rc::ptr_eq(&connection.settings, wanted.settings);
+    }
+    let is_adopted = is_alike
+        && connection.is_tracked
+        && !connection.insert_id.is_newest()
+        && connection.settings == *wanted.settings;
+    if is_adopted {
+        connection.settings = Rc::clone(wanted.settings);
+        (connection.owner, connection.answered) = (Some(wanted.session), 0);
+    }
+    is_adopted
 }
 
 fn schema_for<'a>(connection: &Connection, wanted: &WantedState<'a>) -> Option<&'a str> {

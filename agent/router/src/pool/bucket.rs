@@ -271,7 +271,11 @@ pub struct Bucket {
     /// The key's endpoint, shareable with other threads for display.
     pub server: Arc<Endpoint>,
     pub limit: Rc<Limit>,
-    idle: RefCell<Vec<Connection>>,
+    #[expect(
+        clippy::vec_box,
+        reason = "a connection is large, and moves here and back for each statement"
+    )]
+    idle: RefCell<Vec<Box<Connection>>>,
     gauge: Gauge,
 }
 
@@ -287,23 +291,23 @@ impl Bucket {
         })
     }
 
-    pub fn put(&self, connection: Connection) {
+    pub fn put(&self, connection: Box<Connection>) {
         self.count_idle(1);
         self.idle.borrow_mut().push(connection);
     }
 
     /// The connection that `session` used last.
-    pub fn take_own(&self, session: u64) -> Option<Connection> {
+    pub fn take_own(&self, session: u64) -> Option<Box<Connection>> {
         self.take_last(|connection| connection.owner == Some(session))
     }
 
     /// Takes a connection whose last session has ended, or that has had none.
-    pub fn take_unowned(&self) -> Option<Connection> {
+    pub fn take_unowned(&self) -> Option<Box<Connection>> {
         self.take_last(|connection| connection.owner.is_none())
     }
 
     /// The connection that has been idle longest, whoever used it.
-    pub fn take_oldest(&self) -> Option<Connection> {
+    pub fn take_oldest(&self) -> Option<Box<Connection>> {
         let mut idle = self.idle.borrow_mut();
         (!idle.is_empty()).then(|| {
             self.count_idle(-1);
@@ -311,9 +315,27 @@ impl Bucket {
         })
     }
 
-    fn take_last(&self, wanted: impl Fn(&Connection) -> bool) -> Option<Connection> {
+    /// Takes the first of `take_own`, `take_unowned` and, if no more may be opened, `take_oldest`, if it is `accepted`.
+    pub fn take_if(
+        &self,
+        session: u64,
+        accepted: impl FnOnce(&mut Connection) -> bool,
+    ) -> Option<Box<Connection>> {
         let mut idle = self.idle.borrow_mut();
-        let index = idle.iter().rposition(wanted)?;
+        let of = |owner| idle.iter().rposition(|it| it.owner == owner);
+        let is_full = self.limit.open.get() >= self.limit.maximum;
+        let index = of(Some(session))
+            .or_else(|| of(None))
+            .or(is_full.then_some(0))?;
+        accepted(idle.get_mut(index)?).then(|| {
+            self.count_idle(-1);
+            idle.remove(index)
+        })
+    }
+
+    fn take_last(&self, wanted: impl Fn(&Connection) -> bool) -> Option<Box<Connection>> {
+        let mut idle = self.idle.borrow_mut();
+        let index = idle.iter().rposition(|it| wanted(it))?;
         self.count_idle(-1);
         Some(idle.remove(index))
     }
@@ -326,22 +348,30 @@ impl Bucket {
     }
 
     /// Removes the connections that have been idle for longer than `limit`, for the caller to drop.
-    pub fn take_stale(&self, now: Instant, limit: Duration) -> Vec<Connection> {
+    pub fn take_stale(
+        &self,
+        now: Instant,
+        limit: Duration,
+    ) -> impl Iterator<Item = Box<Connection>> + use<> {
         let mut idle = self.idle.borrow_mut();
         let fresh = idle
             .iter()
             .position(|connection| now - connection.last_used <= limit)
             .unwrap_or(idle.len());
         self.count_idle(-(fresh as isize));
-        idle.drain(..fresh).collect()
+        Vec::from_iter(idle.drain(..fresh)).into_iter()
     }
 
     /// Removes the connections that are older than `life`, for the caller to drop.
-    pub fn take_old(&self, now: Instant, life: Duration) -> Vec<Connection> {
+    pub fn take_old(
+        &self,
+        now: Instant,
+        life: Duration,
+    ) -> impl Iterator<Item = Box<Connection>> + use<> {
         let mut idle = self.idle.borrow_mut();
         let old: Vec<_> = idle.extract_if(.., |it| it.is_old(life, now)).collect();
         self.count_idle(-(old.len() as isize));
-        old
+        old.into_iter()
     }
 
     /// Closes a prepared statement on the idle connection that its session used last.

@@ -1,30 +1,16 @@
-//! One connection to a server: connecting, authenticating, and the router's own short commands.
+//! One connection to a server: what is known of its session, and the router's own short commands.
 //!
 //! It knows nothing of sessions. A connection that was interrupted in the middle of a response is marked and never
 //! reused.
 
 use std::io;
 use std::rc::Rc;
-use std::sync::Arc;
 use std::time::Duration;
 
-use aws_lc_rs::rsa::{OAEP_SHA1_MGF1SHA1, OaepPublicEncryptingKey, PublicEncryptingKey};
-use rustls::ClientConfig;
-use rustls::pki_types::pem::PemObject;
-use rustls::pki_types::{ServerName, SubjectPublicKeyInfoDer};
-use socket2::{SockRef, TcpKeepalive};
 use thiserror::Error;
-use tokio::net::TcpStream;
 use tokio::task::JoinHandle;
-use tokio::time::{Instant, timeout};
-use tokio_rustls::TlsConnector;
-use vt_proto::topology::Endpoint;
-use vt_tls::dial::explain;
+use tokio::time::Instant;
 use vt_wire::error_code::{self, ErrorCode};
-use vt_wire::handshake::{Greeting, HandshakeResponse};
-use vt_wire::login::{Login as PasswordLogin, LoginError, Next};
-use vt_wire::packet::{self, HEADER_LENGTH, put_packet};
-use vt_wire::response::ErrPacket;
 use vt_wire::scanner::{Answer, Event, ResponseScanner, Summary};
 use vt_wire::{Capabilities, Malformed};
 
@@ -32,16 +18,12 @@ use super::bucket::{Login, Slot};
 use super::insert_id::InsertId;
 use super::prepared::Statements;
 use super::settings::Settings;
-use crate::net::server_tls::{ServerTls, stays_on_host};
-use crate::net::socket::{Channel, Socket};
+use crate::net::socket::Channel;
 
 /// The timeout for connecting and logging in. A slower server is treated as unreachable.
 pub const CONNECT_TIME_MAX: Duration = Duration::from_secs(3);
-/// TCP keepalive: a server whose host has vanished is detected after this time and a few probes. Nothing else might end
-/// the wait for its response.
-const KEEPALIVE_TIME: Duration = Duration::from_secs(60);
 /// The longest packet that a server may send in response to the router's own commands.
-const OWN_PACKET_LENGTH_MAX: usize = 1 << 20;
+pub(super) const OWN_PACKET_LENGTH_MAX: usize = 1 << 20;
 
 /// The account with which the router logs in to servers.
 #[derive(Clone)]
@@ -120,269 +102,11 @@ pub struct Connection {
     pub killing: Option<JoinHandle<()>>,
 }
 
-/// The parameters of a new connection.
-#[derive(Debug, Clone)]
-pub struct ConnectOptions {
-    pub endpoint: Endpoint,
-    pub login: Option<Login>,
-    pub capabilities: Capabilities,
-    pub collation: u8,
-    pub schema: Option<Rc<str>>,
-}
-
-/// The credentials and TLS mode with which the router logs in to servers.
-#[derive(Debug, Clone)]
-pub struct Access {
-    pub credentials: Credentials,
-    pub tls: ServerTls,
-}
-
-/// Opens a connection and logs in, within [`CONNECT_TIME_MAX`].
-pub async fn connect(
-    options: ConnectOptions,
-    access: &Access,
-    slot: Slot,
-) -> Result<Connection, ConnectError> {
-    // Boxed, or each of the many sessions would carry the memory for this future.
-    let entered = timeout(CONNECT_TIME_MAX, Box::pin(enter(&options, access))).await;
-    let entered = entered.unwrap_or(Err(ConnectError::TimedOut))?;
-    Ok(Connection {
-        channel: entered.channel,
-        number: entered.number,
-        capabilities: entered.capabilities,
-        is_busy: false,
-        owner: None,
-        settings: Rc::new(Settings::new()),
-        schema: options.schema,
-        login: options.login,
-        was_denied: false,
-        insert_id: InsertId::Known(0),
-        answered: 0,
-        needs_reset: false,
-        is_tracked: false,
-        statements: Statements::default(),
-        outstanding: Vec::new(),
-        opened: Instant::now(),
-        last_used: Instant::now(),
-        slot,
-        share: None,
-        killing: None,
-    })
-}
-
 /// A connection that has logged in.
-struct Entered {
-    channel: Channel,
-    number: u32,
-    capabilities: Capabilities,
-}
-
-async fn enter(options: &ConnectOptions, access: &Access) -> Result<Entered, ConnectError> {
-    match log_in(options, access, false).await {
-        // The server requires TLS even from its own host.
-        Err(ConnectError::Refused {
-            code: error_code::SECURE_TRANSPORT_REQUIRED,
-            ..
-        }) if access.tls.config().is_some() => log_in(options, access, true).await,
-        entered => entered,
-    }
-}
-
-async fn log_in(
-    options: &ConnectOptions,
-    access: &Access,
-    insists: bool,
-) -> Result<Entered, ConnectError> {
-    let Endpoint { host, port } = &options.endpoint;
-    let stream = TcpStream::connect((host.as_str(), *port)).await?;
-    stream.set_nodelay(true)?;
-    SockRef::from(&stream).set_tcp_keepalive(&TcpKeepalive::new().with_time(KEEPALIVE_TIME))?;
-    let is_near = stays_on_host(stream.local_addr()?.ip(), stream.peer_addr()?.ip());
-    let tls = access.tls.config().filter(|_| insists || !is_near);
-    let mut channel = Channel::new(Socket::Plain(stream));
-    let payload = read_packet(&mut channel, 0).await?;
-    if payload.first() == Some(&0xFF) {
-        return Err(refused(&payload));
-    }
-    let greeting = Greeting::parse(&payload)?;
-    let own = options.login.as_ref();
-    let own = own.map(|login| login.credentials(&access.credentials));
-    let credentials = own.as_ref().unwrap_or(&access.credentials);
-    let login = PasswordLogin::new(credentials.password.expose().as_bytes(), greeting.nonce);
-    let mut response = response_to(&greeting, options, credentials, &login);
-    let mut sequence = 1;
-    if let Some(tls) = tls {
-        if !greeting.capabilities.contains(Capabilities::SSL) {
-            return Err(ConnectError::NoTls);
-        }
-        response.capabilities = response.capabilities | Capabilities::SSL;
-        write_packet(&mut channel, sequence, &response.encode_ssl_request()).await?;
-        channel = begin_tls(channel, tls, host).await?;
-        sequence += 1;
-    }
-    write_packet(&mut channel, sequence, &response.encode()).await?;
-    authenticate(&mut channel, login, sequence + 1).await?;
-    Ok(Entered {
-        channel,
-        number: greeting.connection_id,
-        capabilities: response.capabilities,
-    })
-}
-
-fn response_to(
-    greeting: &Greeting,
-    options: &ConnectOptions,
-    credentials: &Credentials,
-    login: &PasswordLogin<'_>,
-) -> HandshakeResponse {
-    let mut wanted = options.capabilities
-        | Capabilities::PROTOCOL_41
-        | Capabilities::SECURE_CONNECTION
-        | Capabilities::PLUGIN_AUTH
-        | Capabilities::PLUGIN_AUTH_LENENC_CLIENT_DATA
-        | Capabilities::SESSION_TRACK
-        | Capabilities::TRANSACTIONS
-        | Capabilities::LONG_FLAG;
-    if options.schema.is_some() {
-        wanted = wanted | Capabilities::CONNECT_WITH_DB;
-    }
-    let schema = options.schema.as_deref().unwrap_or_default();
-    HandshakeResponse {
-        capabilities: wanted & greeting.capabilities,
-        max_packet_size: 1 << 30,
-        collation: options.collation,
-        user: credentials.user.clone().into_bytes(),
-        auth_response: login.proof(&greeting.auth_plugin).unwrap_or_default(),
-        database: schema.as_bytes().to_vec(),
-        auth_plugin: greeting.auth_plugin.clone(),
-        attributes: Vec::new(),
-        zstd_level: 0,
-    }
-}
-
-/// Runs the TLS handshake, after the request for TLS has been sent.
-async fn begin_tls(
-    mut channel: Channel,
-    config: Arc<ClientConfig>,
-    host: &str,
-) -> Result<Channel, ConnectError> {
-    let name = ServerName::try_from(host.to_owned()).map_err(|_| {
-        ConnectError::Tls(format!(
-            "'{host}' is not a valid host name for a certificate"
-        ))
-    })?;
-    let stream = channel.take_plain().ok_or(ConnectError::Protocol(
-        "the server sent data before the TLS handshake",
-    ))?;
-    let stream = TlsConnector::from(config).connect(name, stream).await;
-    let stream = stream.map_err(tls_failed)?;
-    Ok(Channel::new(Socket::TlsToServer(Box::new(stream))))
-}
-
-/// Classifies a TLS error. A broken connection or a plain-text shutdown message is temporary; others are not.
-fn tls_failed(error: io::Error) -> ConnectError {
-    let inner = error.get_ref().and_then(|inner| inner.downcast_ref());
-    match inner {
-        None | Some(rustls::Error::InvalidMessage(_)) => ConnectError::Unreachable(error),
-        Some(_) => ConnectError::Tls(explain(&error).what),
-    }
-}
-
-async fn authenticate(
-    channel: &mut Channel,
-    mut login: PasswordLogin<'_>,
-    mut sequence: u8,
-) -> Result<(), ConnectError> {
-    loop {
-        let payload = read_packet(channel, sequence).await?;
-        sequence += 1;
-        let next = login.take(&payload, channel.is_encrypted());
-        let reply = match next.map_err(|error| login_failed(error, &payload))? {
-            Next::Done if channel.input().is_empty() => return Ok(()),
-            Next::Done => return Err(of_others()),
-            Next::Wait => continue,
-            Next::Send(reply) => reply,
-            Next::SendEncrypted { key, plain } => encrypt(key, &plain)?,
-        };
-        write_packet(channel, sequence, &reply).await?;
-        sequence += 1;
-    }
-}
-
-fn login_failed(error: LoginError, payload: &[u8]) -> ConnectError {
-    match error {
-        LoginError::Refused => refused(payload),
-        LoginError::Plugin => ConnectError::Plugin,
-        LoginError::Protocol(what) => ConnectError::Protocol(what),
-    }
-}
-
-/// Encrypts the password with RSA-OAEP, using the public key that the server sent.
-fn encrypt(pem: &[u8], plain: &[u8]) -> Result<Vec<u8>, ConnectError> {
-    let unusable = ConnectError::Protocol("the server's public key cannot be used");
-    let Ok(der) = SubjectPublicKeyInfoDer::from_pem_slice(pem) else {
-        return Err(unusable);
-    };
-    let Ok(key) =
-        PublicEncryptingKey::from_der(&der).and_then(|key| Ok(OaepPublicEncryptingKey::new(key)?))
-    else {
-        return Err(unusable);
-    };
-    let mut cipher = vec![0; key.ciphertext_size()];
-    match key.encrypt(&OAEP_SHA1_MGF1SHA1, plain, &mut cipher, None) {
-        Ok(cipher) => Ok(cipher.to_vec()),
-        Err(_) => Err(unusable),
-    }
-}
-
-fn refused(payload: &[u8]) -> ConnectError {
-    match ErrPacket::parse(payload) {
-        Ok(error) => ConnectError::Refused {
-            code: error.code,
-            message: String::from_utf8_lossy(error.message).into_owned(),
-        },
-        Err(error) => error.into(),
-    }
-}
-
-/// The error for an out-of-sequence packet, which may have been meant for a killed session (see `kill`).
-fn of_others() -> ConnectError {
-    io::Error::new(
-        io::ErrorKind::InvalidData,
-        "the server sent a packet that is meant for another session",
-    )
-    .into()
-}
-
-async fn read_packet(channel: &mut Channel, sequence: u8) -> Result<Vec<u8>, ConnectError> {
-    loop {
-        let whole = packet::whole(channel.input(), OWN_PACKET_LENGTH_MAX)
-            .map_err(|_| ConnectError::Protocol("packet too long or out of order"))?;
-        if let Some(whole) = whole {
-            let payload = channel.input()[HEADER_LENGTH..whole.wire_length].to_vec();
-            channel.consume(whole.wire_length);
-            // An error packet that a server sends instead of its greeting may have any sequence id.
-            let is_refusal = payload.first() == Some(&0xFF);
-            return if whole.first_sequence == sequence || is_refusal {
-                Ok(payload)
-            } else {
-                Err(of_others())
-            };
-        }
-        if channel.fill().await? == 0 {
-            return Err(io::Error::from(io::ErrorKind::UnexpectedEof).into());
-        }
-    }
-}
-
-async fn write_packet(
-    channel: &mut Channel,
-    sequence: u8,
-    payload: &[u8],
-) -> Result<(), ConnectError> {
-    let mut wire = Vec::with_capacity(payload.len() + HEADER_LENGTH);
-    put_packet(&mut wire, sequence, payload);
-    Ok(channel.write(&wire).await?)
+pub(super) struct Entered {
+    pub channel: Channel,
+    pub number: u32,
+    pub capabilities: Capabilities,
 }
 
 /// The response to one of the router's own commands.
@@ -395,6 +119,36 @@ pub struct OwnAnswer {
 }
 
 impl Connection {
+    pub(super) fn new(
+        entered: Entered,
+        schema: Option<Rc<str>>,
+        login: Option<Login>,
+        slot: Slot,
+    ) -> Box<Self> {
+        Box::new(Self {
+            channel: entered.channel,
+            number: entered.number,
+            capabilities: entered.capabilities,
+            is_busy: false,
+            owner: None,
+            settings: Rc::new(Settings::new()),
+            schema,
+            login,
+            was_denied: false,
+            insert_id: InsertId::Known(0),
+            answered: 0,
+            needs_reset: false,
+            is_tracked: false,
+            statements: Statements::default(),
+            outstanding: Vec::new(),
+            opened: Instant::now(),
+            last_used: Instant::now(),
+            slot,
+            share: None,
+            killing: None,
+        })
+    }
+
     /// Sends the commands together and reads a response for each. The caller sets the timeout. If it cancels halfway,
     /// the connection stays marked as busy and is never reused.
     pub async fn exchange(
@@ -484,107 +238,5 @@ impl Connection {
     #[must_use]
     pub fn is_at_boundary(&self) -> bool {
         !self.is_busy && self.channel.input().is_empty()
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use tokio::io::{AsyncReadExt, AsyncWriteExt};
-    use tokio::net::TcpListener;
-    use vt_wire::{ServerStatus, auth};
-
-    use super::*;
-
-    fn packet(sequence: u8, payload: &[u8]) -> Vec<u8> {
-        let mut wire = Vec::new();
-        put_packet(&mut wire, sequence, payload);
-        wire
-    }
-
-    fn greeting() -> Vec<u8> {
-        let greeting = Greeting {
-            server_version: b"9.7.4".to_vec(),
-            connection_id: 7,
-            nonce: *b"0123456789abcdefghij",
-            capabilities: Capabilities::PROTOCOL_41
-                | Capabilities::SECURE_CONNECTION
-                | Capabilities::PLUGIN_AUTH,
-            collation: COLLATION,
-            status: ServerStatus::AUTOCOMMIT,
-            auth_plugin: auth::NATIVE_PLUGIN.to_vec(),
-        };
-        packet(0, &greeting.encode())
-    }
-
-    const COLLATION: u8 = 45;
-    const OK: &[u8] = &[0, 0, 0, 2, 0, 0, 0];
-
-    /// Logs in to a mock server that sends `first`, waits for the client's response, and then sends `then`.
-    async fn enter(first: Vec<u8>, then: Vec<u8>) -> Result<(), ConnectError> {
-        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let options = ConnectOptions {
-            endpoint: Endpoint {
-                host: "127.0.0.1".to_owned(),
-                port: listener.local_addr().unwrap().port(),
-            },
-            login: None,
-            capabilities: Capabilities::NONE,
-            collation: COLLATION,
-            schema: None,
-        };
-        let access = Access {
-            credentials: Credentials {
-                user: "router".to_owned(),
-                password: "secret".into(),
-            },
-            tls: ServerTls::Off,
-        };
-        let serving = async {
-            let (mut socket, _) = listener.accept().await.unwrap();
-            socket.write_all(&first).await.unwrap();
-            let mut answer = [0; 512];
-            // In some cases the client is expected to have disconnected.
-            if socket
-                .read(&mut answer)
-                .await
-                .is_ok_and(|length| length > 0)
-            {
-                let _ = socket.write_all(&then).await;
-            }
-            socket
-        };
-        let (_socket, entered) = tokio::join!(serving, async {
-            log_in(&options, &access, false).await.map(|_| ())
-        });
-        entered
-    }
-
-    /// A packet that MySQL meant for a killed session must fail only the connection that receives it.
-    #[tokio::test]
-    async fn packets_of_other_sessions_are_detected_by_their_sequence_id() {
-        enter(greeting(), packet(2, OK)).await.unwrap();
-        let count = packet(1, &[1]);
-        for (name, first, then) in [
-            (
-                "before the greeting",
-                [count.clone(), greeting()].concat(),
-                packet(2, OK),
-            ),
-            ("in place of the answer", greeting(), packet(1, OK)),
-            (
-                "behind the greeting",
-                [greeting(), packet(1, OK)].concat(),
-                packet(2, OK),
-            ),
-            (
-                "behind the answer",
-                greeting(),
-                [packet(2, OK), count].concat(),
-            ),
-        ] {
-            let entered = enter(first, then).await;
-            let passes = matches!(entered, Err(ConnectError::Unreachable(_)));
-            assert!(passes, "{name}: {entered:?}");
-        }
     }
 }

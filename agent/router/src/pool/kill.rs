@@ -16,7 +16,8 @@ use vt_wire::scanner::Answer;
 
 use super::Pool;
 use super::bucket::Login;
-use super::connection::{ConnectError, ConnectOptions, Connection, connect};
+use super::connect::{ConnectOptions, connect};
+use super::connection::{ConnectError, Connection};
 
 /// The most concurrent KILL connections per router thread. Further kills wait, so that many clients disconnecting at
 /// once do not open as many new connections.
@@ -82,13 +83,13 @@ impl Pool {
 
     /// Closes a connection whose response is no longer wanted, and kills its statement. The server notices the close
     /// only when the statement ends, so the connection counts as open until then.
-    pub fn abandon(self: &Rc<Self>, endpoint: &Endpoint, connection: Connection) {
+    pub fn abandon(self: &Rc<Self>, endpoint: &Endpoint, connection: Box<Connection>) {
         if !connection.is_busy {
             return;
         }
         let pool = Rc::clone(self);
         let running = Running::on(endpoint, &connection);
-        let Connection { channel, slot, .. } = connection;
+        let Connection { channel, slot, .. } = *connection;
         drop(channel);
         tokio::task::spawn_local(async move {
             pool.kill(running, TRIES_MAX).await;

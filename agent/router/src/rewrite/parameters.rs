@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use vt_sql::{Lexer, TokenKind};
+use vt_sql::{Lexer, Span, TokenKind};
 use vt_wire::Malformed;
 use vt_wire::command::Command;
 use vt_wire::packet::{HEADER_LENGTH, Header};
@@ -18,16 +18,21 @@ pub struct Bound {
     pub sql: Vec<u8>,
     /// The offset of the first substituted value. Up to there, `sql` equals the client's text.
     pub first: usize,
+    /// Where each value is in `sql`.
+    pub values: Vec<Span>,
     pub wants_cursor: bool,
 }
 
 /// Writes the parameter values of a COM_STMT_EXECUTE (`payload`) into `sql`, the text of prepared statement `id`.
 pub fn bind(state: &State, payload: &[u8], id: u32, sql: &[u8]) -> Result<Bound, RouterError> {
     let (values, flags) = values(state, payload, id)?;
-    let (sql, first) = with_values(state, sql, &values);
+    let length = sql.len();
+    let (sql, values) = with_values(state, sql, &values);
     Ok(Bound {
         sql,
-        first,
+        // A space precedes each value.
+        first: values.first().map_or(length, |it| it.start - 1),
+        values,
         wants_cursor: flags & !PARAMETER_COUNT_AVAILABLE != 0,
     })
 }
@@ -55,9 +60,9 @@ pub(super) fn values(
     Ok((parsed.values(count, types, &long, capabilities)?, flags))
 }
 
-/// The SQL with each `?` replaced by its value, and the offset of the first one.
-fn with_values(state: &State, sql: &[u8], values: &[Value]) -> (Vec<u8>, usize) {
-    let mut first = sql.len();
+/// The SQL with each `?` replaced by its value, and where these values are.
+fn with_values(state: &State, sql: &[u8], values: &[Value]) -> (Vec<u8>, Vec<Span>) {
+    let mut spans = Vec::with_capacity(values.len());
     let charset = state.charset();
     let writer = Writer {
         options: state.common.lex,
@@ -70,18 +75,19 @@ fn with_values(state: &State, sql: &[u8], values: &[Value]) -> (Vec<u8>, usize) 
             continue;
         }
         out.extend_from_slice(&sql[at..token.span.start]);
-        first = first.min(token.span.start);
         // Add a space, so that `-?` with a negative value does not become `--`, the start of a comment.
         out.push(b' ');
+        let start = out.len();
         out.extend(
             values
                 .next()
                 .map_or_else(Vec::new, |value| writer.value(value)),
         );
+        spans.push(Span::new(start, out.len()));
         at = token.span.end;
     }
     out.extend_from_slice(&sql[at..]);
-    (out, first)
+    (out, spans)
 }
 
 /// The long data sent before the execution, by parameter index.

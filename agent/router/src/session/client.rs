@@ -50,6 +50,11 @@ impl Client {
         if let Some(&[ERR_BYTE, low, high, ..]) = wire.get(HEADER_LENGTH..) {
             self.answered_error = Some(u16::from_le_bytes([low, high]));
         }
+        self.write_rest(wire).await
+    }
+
+    /// Like `write`, for bytes that may start anywhere in a packet.
+    pub(super) async fn write_rest(&mut self, wire: &[u8]) -> io::Result<()> {
         let process = self.listed.process();
         write_within(&mut self.channel, process, self.write_time_max, wire).await
     }

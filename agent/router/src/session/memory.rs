@@ -7,7 +7,7 @@ use crate::net::memory::{FREE, Share};
 use crate::state::{Prepared, State};
 
 /// Commands shorter than this are not charged to the memory budget while they arrive; only data kept from them is.
-const COUNTED_LENGTH_MIN: usize = FREE / 2;
+pub(super) const COUNTED_LENGTH_MIN: usize = FREE / 2;
 /// The memory charged for one stored name, which is much more than its length in the SQL.
 const NAME_LENGTH: usize = 64;
 /// A command longer than one packet is also stored joined, so it is charged twice.

@@ -8,6 +8,7 @@ mod sharded;
 
 use std::pin::pin;
 use std::rc::Rc;
+use std::time::Instant;
 
 use vt_interpreter::Changes;
 use vt_sql::{LexOptions, Traits, Unsupported, WAS_MYISAM, classify, with_innodb};
@@ -140,7 +141,7 @@ impl Session {
         let over_shards = statement.over_shards.clone();
         let as_prepared = &text[PREPARE_TEXT_OFFSET..];
         let sql = over_shards.as_deref().unwrap_or(as_prepared);
-        self.state.process.begin("Execute", sql);
+        self.state.process.begin("Execute", sql, Instant::now());
         let types_length = statement.types.len();
         let capabilities = self.state.common.capabilities;
         keep_types(statement, incoming.payload(), capabilities)?;
@@ -187,11 +188,8 @@ impl Session {
                 return Ok(());
             }
             request.names.clone_from(&self.context.names);
-        } else if let Some(lease) = &self.state.lease
-            && lease.place.is_sharded
-        {
-            // The statement names no table, so it goes to the open transaction, which may have begun on any shard.
-            request.target = self.state.lease_target();
+        } else {
+            request.target = self.state.sharded_lease_target();
         }
         request.wire = std::mem::take(&mut incoming.wire);
         request.ends_transaction = self.state.end_here(request.ends_transaction);
@@ -331,7 +329,7 @@ fn was_myisam(statement: &Prepared) -> bool {
 }
 
 /// Builds the request for an execution, without its packets.
-fn execution_of(statement: &Prepared, id: u32, flags: u8) -> Request {
+pub(super) fn execution_of(statement: &Prepared, id: u32, flags: u8) -> Request {
     let mut request = Request::new(Vec::new(), Answer::Results);
     request.is_read_only = statement.is_read_only && flags & !PARAMETER_COUNT_AVAILABLE == 0;
     request.traits = statement.traits;

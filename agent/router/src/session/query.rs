@@ -186,7 +186,7 @@ impl Session {
                 joiner.begin(statement.rest.is_none());
             }
             let mut single = Incoming::new(wire, 1);
-            done = Box::pin(self.run_command(&mut single)).await;
+            done = Box::pin(self.run_command(&mut single, None)).await;
             single.finish();
             let joiner = self.client.channel.joiner.as_ref();
             if done.is_err() || statement.rest.is_none() || !joiner.is_some_and(|it| it.goes_on()) {
@@ -301,7 +301,7 @@ impl Session {
         let (length, uploads) = (incoming.text().len(), analysis.uploads);
         let xa = XaStatement::of(&analysis.first, incoming.text(), &self.state.common.lex);
         let mut request = Request::new(std::mem::take(&mut incoming.wire), Answer::Results);
-        request.describe(analysis);
+        request.describe(&analysis);
         request.ends_transaction = self.state.end_here(request.ends_transaction);
         (request.only_ends, request.uploads) = (request.only_ends && is_alone, uploads);
         (request.digest, request.target, request.names) = (Some(digest), target, names);

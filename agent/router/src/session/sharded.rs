@@ -34,16 +34,15 @@ impl Session {
         sql: &[u8],
     ) -> Option<(Target, Vec<u8>)> {
         let mut text = lend_buffer();
-        let read_so = (&self.state.common.lex, self.state.modes());
         let Some(target) = self
             .worker
             .catalog
-            .known_text(catalog, sql, read_so, &mut text)
+            .known_text(catalog, sql, &self.state, &mut text)
         else {
             give_back(text);
             return None;
         };
-        self.worker.metrics.plans_reused.inc();
+        self.worker.metrics.own.plans_reused.add(1);
         // With several shards, MySQL generates no ids (a sequence does), so LAST_INSERT_ID() must not change.
         self.context.keeps_insert_id = catalog.home().is_some_and(|it| it.shards.len() > 1);
         Some((target, text))

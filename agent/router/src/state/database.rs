@@ -5,7 +5,7 @@ use vt_proto::keyrange::KeyRange;
 use vt_sql::value::hex;
 
 /// Which tablets a session wants to talk to.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Role {
     Primary,
     Replica,
@@ -27,7 +27,7 @@ impl Role {
 }
 
 /// The database that a session selected in its handshake, with USE or with INIT_DB.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub enum Database {
     Keyspace {
         name: String,

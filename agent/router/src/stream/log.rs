@@ -21,6 +21,7 @@ use crate::Shared;
 use crate::archive::{Replay, ReplayError};
 use crate::backend::Worker;
 use crate::error::RouterError;
+use crate::net::event_loop::share_thread;
 use crate::state::Role;
 
 /// If a log has no source for this long, the client's connection is closed.
@@ -93,6 +94,7 @@ impl<'a> Log<'a> {
     /// Reads the next event. `have` is the client's position, including every complete transaction returned so far.
     pub async fn next(&mut self, have: &GtidSet) -> Result<Next, Stop> {
         loop {
+            share_thread().await;
             let event = match self.queue.pop_front() {
                 Some(event) => event,
                 None if self.again.is_some() => Box::pin(self.read_again()).await?,

@@ -13,6 +13,7 @@ use super::{Stop, unreadable};
 use crate::Shared;
 use crate::archive::{Replay, ReplayError};
 use crate::error::RouterError;
+use crate::net::event_loop::share_thread;
 
 /// How many of each server's newest transactions are searched for an XA PREPARE, in successive attempts.
 const DEPTHS: [u64; 4] = [100, 10_000, 1_000_000, u64::MAX];
@@ -136,6 +137,7 @@ impl Events {
     /// The next event, and whether it lies between XA START and XA END if its transaction is a branch.
     pub async fn next(&mut self) -> Result<Option<(Bytes, bool)>, Stop> {
         while !self.remaining.is_empty() || self.reader.is_inside() {
+            share_thread().await;
             let event = match &mut self.source {
                 Source::Archive(replay) => replay.next().await.map_err(of_archive)?,
                 Source::Server(stream) => match stream.next_event(SILENCE_MAX).await {

@@ -13,7 +13,7 @@ use super::Stop;
 use super::fold::Gtid;
 use crate::error::RouterError;
 use crate::net::server_tls::ServerTls;
-use crate::pool::connection::Access;
+use crate::pool::connect::Access;
 
 /// The timeout for a query that a server answers from memory.
 pub const ANSWER_TIME_MAX: Duration = Duration::from_secs(5);

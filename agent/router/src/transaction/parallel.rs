@@ -195,10 +195,7 @@ impl Run<'_> {
         join(self.worker, state, request, joining).await?;
         let started = Instant::now();
         let summary = single::run(self.worker, state, &mut Sink::Stream(feed), request).await?;
-        self.worker
-            .metrics
-            .latency
-            .observe(started.elapsed().as_secs_f64());
+        self.worker.metrics.own.observe_latency(started.elapsed());
         if let Some(error) = feed.error.take() {
             return Err(error.into());
         }

@@ -154,7 +154,7 @@ impl Transaction {
     }
 
     /// Records after each request how the transaction began. `was_unused`: no keyspace had been used in it before.
-    pub(super) fn note_start(
+    pub fn note_start(
         &mut self,
         worker: &Worker,
         own: &State,

@@ -15,6 +15,7 @@ use vt_wire::scanner::Answer;
 
 use crate::raw::{NEW, NEWEST, OLD, RawClient};
 use crate::server::{Mysqld, TestRouter};
+use crate::short_path;
 
 const CORPUS: &str = include_str!("differential.txt");
 
@@ -270,18 +271,23 @@ fn answers(port: u16, capabilities: Capabilities, case: &Case) -> Vec<Vec<u8>> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_router_returns_the_same_packets_as_the_server() {
+async fn the_short_and_the_full_path_return_the_same_packets_as_the_server() {
     let server = Mysqld::start().await;
     let mut admin = server.admin().await;
     // Responses to slow statements carry a status flag, and on a busy machine any statement may be slow.
     let patient = "SET GLOBAL long_query_time = 3600";
     admin.query_drop(patient).await.unwrap();
     server.admit_app().await;
-    let router = TestRouter::start(&server, |_| {});
+    short_path::check(&server).await;
+    let short = TestRouter::start(&server, |config| short_path::use_socket(config, &server));
+    let full = TestRouter::start(&server, |config| config.has_short_path = false);
     let mut complaints = String::new();
     for case in cases() {
         let mut differed = vec![false; case.steps.len()];
-        for (client, capabilities) in CLIENTS {
+        let on_short = CLIENTS.map(|it| (it, &short, "short"));
+        for ((client, capabilities), router, path) in
+            on_short.into_iter().chain([(CLIENTS[2], &full, "full")])
+        {
             empty_schema(&mut admin).await;
             let direct = answers(server.port, capabilities, &case);
             empty_schema(&mut admin).await;
@@ -295,7 +301,7 @@ async fn the_router_returns_the_same_packets_as_the_server() {
                     let (direct, routed) = (shown(direct), shown(routed));
                     write!(
                         complaints,
-                        "{head} ({client})\n  direct\n{direct}  routed\n{routed}"
+                        "{head} ({client}, {path} path)\n  direct\n{direct}  routed\n{routed}"
                     )
                     .unwrap();
                 }

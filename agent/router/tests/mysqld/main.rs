@@ -28,6 +28,7 @@ mod reads;
 mod replica_sets;
 mod sessions;
 mod shards;
+mod short_path;
 mod spans;
 mod tools;
 mod types;

@@ -161,12 +161,18 @@ mod tests {
     use tokio::net::{TcpListener, TcpStream};
 
     use super::*;
+    use crate::net::event_loop;
     use crate::net::memory::Budget;
+    use crate::net::polled::Polled;
     use crate::net::socket::Channel;
 
     /// Tests both a frame's received size and its declared uncompressed size against a budget of 512 KiB.
-    #[tokio::test]
-    async fn compressed_frames_are_charged_to_the_memory_budget() {
+    #[test]
+    fn compressed_frames_are_charged_to_the_memory_budget() {
+        event_loop::run(send_large_frames()).unwrap();
+    }
+
+    async fn send_large_frames() {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
         let long = vec![0; 700 << 10];
@@ -184,6 +190,7 @@ mod tests {
                 let _ = client.write_all(&sent).await;
                 client
             });
+            let accepted = Polled::new(accepted.into_std().unwrap().into()).unwrap();
             let mut channel = Channel::new(Socket::Plain(accepted));
             channel.compress(Algorithm::Zlib, Budget::new(512 << 10).share());
             let read = channel.fill().await;

@@ -1,0 +1,252 @@
+//! The short path: serves the common statement by one plain function, without a future or an allocation.
+//!
+//! That is a query, DML, BEGIN, COMMIT or ROLLBACK for one server, as text or prepared, whose answer arrives in one
+//! piece. The function never waits for anything but the two sockets, and never reports an error. At anything unusual it
+//! hands the statement to the full path as far as it has come, so failovers, retries and errors are handled only there.
+
+mod known;
+mod recognise;
+mod shard_statements;
+
+use std::io;
+use std::pin::Pin;
+use std::rc::Rc;
+use std::sync::atomic::Ordering;
+use std::task::{Context, Poll};
+use std::time::Instant;
+
+use tokio::time::{Sleep, sleep_until};
+use vt_wire::scanner::Summary;
+
+pub use self::known::KnownStatements;
+use self::known::Scope;
+use super::memory::COUNTED_LENGTH_MIN;
+use super::{End, Incoming, Session};
+use crate::backend::attempt::Progress;
+use crate::backend::settle::settle;
+use crate::backend::{Begun, Request, at_once};
+use crate::execute::record;
+use crate::net::socket::give_back;
+use crate::observe::metrics::QueryKind;
+use crate::observe::processlist::Kill;
+use crate::state::Lease;
+
+/// Why the short path cannot go on, and with what the full path continues.
+pub(super) enum Handover {
+    /// Nothing was begun: the full path waits for the next command, or finds it in the client's input.
+    Waiting,
+    /// As `Waiting`, after a read from the client that failed, found the end or brought much.
+    Read(io::Result<usize>),
+    Statement(Box<Statement>),
+    /// The statement is over, but the client's socket has not taken all of its answer.
+    Unwritten(Vec<u8>),
+    Ended(End),
+}
+
+/// A client's command that was admitted, with its request to a server.
+pub(super) struct Statement {
+    pub incoming: Incoming,
+    pub request: Request,
+    pub kind: QueryKind,
+}
+
+/// A statement that was sent, and waits for its answer.
+struct Running {
+    statement: Statement,
+    lease: Lease,
+    started: Instant,
+    was_unused: bool,
+}
+
+/// What the short path keeps between two polls of a session.
+pub(super) struct ShortPath {
+    known: Rc<KnownStatements>,
+    /// The statements known for the session's user, database and settings. The full path may change all of these.
+    scope: Option<Rc<Scope>>,
+    running: Option<Running>,
+    alarm: Option<Pin<Box<Sleep>>>,
+}
+
+impl ShortPath {
+    pub(super) fn new(known: Rc<KnownStatements>) -> Self {
+        Self {
+            known,
+            scope: None,
+            running: None,
+            alarm: None,
+        }
+    }
+
+    /// Serves the session's statements until one needs the full path.
+    pub(super) fn poll(
+        &mut self,
+        session: &mut Session,
+        context: &mut Context<'_>,
+    ) -> Poll<Handover> {
+        session.state.process.wake_at_news(context.waker());
+        let handover = loop {
+            let step = match self.running {
+                None => self.begin(session, context),
+                Some(_) => self.finish(session, context),
+            };
+            match step {
+                Poll::Ready(Ok(())) => {}
+                Poll::Ready(Err(handover)) => break handover,
+                Poll::Pending => return Poll::Pending,
+            }
+        };
+        self.scope = None;
+        Poll::Ready(handover)
+    }
+
+    /// Reads the next command, and sends it to its server.
+    fn begin(
+        &mut self,
+        session: &mut Session,
+        context: &mut Context<'_>,
+    ) -> Poll<Result<(), Handover>> {
+        let deadline = session.transaction_deadline();
+        if !session.shared.is_serving.load(Ordering::Acquire)
+            || session.state.process.order() == Some(Kill::Connection)
+            || deadline.is_some_and(|it| has_passed(&mut self.alarm, it, context))
+        {
+            return Poll::Ready(Err(Handover::Waiting));
+        }
+        let client = &mut session.client.channel;
+        if client.input().is_empty() {
+            match std::task::ready!(client.poll_fill(context)) {
+                Ok(1..COUNTED_LENGTH_MIN) => {}
+                read => return Poll::Ready(Err(Handover::Read(read))),
+            }
+        }
+        let started = Instant::now();
+        let is_in_time = deadline.is_none_or(|it| started < it);
+        let admitted = is_in_time.then(|| self.admit(session, started)).flatten();
+        let Some(mut statement) = admitted else {
+            return Poll::Ready(Err(Handover::Waiting));
+        };
+        let (state, request) = (&mut session.state, &mut statement.request);
+        // Only the full path fills in a span.
+        let lease = match request.span {
+            None => at_once::acquire(&session.worker, state, request),
+            Some(_) => None,
+        };
+        let Some(mut lease) = lease else {
+            return Poll::Ready(Err(Handover::Statement(Box::new(statement))));
+        };
+        let was_unused = session.transaction.before_request(state, request);
+        let progress = at_once::send(state, &mut lease, request, context);
+        let running = Running {
+            statement,
+            lease,
+            started,
+            was_unused,
+        };
+        if progress != Progress::Sent {
+            return Poll::Ready(Err(running.hand_over(progress)));
+        }
+        self.running = Some(running);
+        Poll::Ready(Ok(()))
+    }
+
+    /// Reads the answer of the running statement, and forwards it.
+    fn finish(
+        &mut self,
+        session: &mut Session,
+        context: &mut Context<'_>,
+    ) -> Poll<Result<(), Handover>> {
+        let Some(running) = &mut self.running else {
+            return Poll::Ready(Ok(()));
+        };
+        let (state, client) = (&mut session.state, &mut session.client.channel);
+        let (lease, request) = (&mut running.lease, &running.statement.request);
+        let relayed = match lease.connection.channel.poll_fill(context) {
+            Poll::Ready(Ok(1..)) => at_once::relay(state, (lease, request), client, context),
+            Poll::Ready(_) => None,
+            Poll::Pending => {
+                let deadline = session
+                    .worker
+                    .statement_time_max
+                    .map(|it| running.started + it);
+                let has_news = state.process.order().is_some()
+                    || !session.worker.topology.is_current(&lease.place.snapshot)
+                    || client.has_closed(context)
+                    || deadline.is_some_and(|it| has_passed(&mut self.alarm, it, context));
+                if !has_news {
+                    return Poll::Pending;
+                }
+                None
+            }
+        };
+        let Some(running) = self.running.take() else {
+            return Poll::Ready(Ok(()));
+        };
+        let Some((summary, rest)) = relayed else {
+            return Poll::Ready(Err(running.hand_over(Progress::Sent)));
+        };
+        running.end(session, &summary);
+        Poll::Ready(match rest {
+            Ok(None) => Ok(()),
+            Ok(Some(rest)) => Err(Handover::Unwritten(rest)),
+            Err(error) => Err(Handover::Ended(error.into())),
+        })
+    }
+}
+
+impl Running {
+    #[cold]
+    fn hand_over(mut self, progress: Progress) -> Handover {
+        self.statement.request.begun = Some(Box::new(Begun {
+            lease: self.lease,
+            started: self.started,
+            progress,
+        }));
+        Handover::Statement(Box::new(self.statement))
+    }
+
+    /// Does what the full path does after an answer.
+    fn end(self, session: &mut Session, summary: &Summary) {
+        let Statement {
+            incoming,
+            mut request,
+            kind,
+        } = self.statement;
+        let (worker, state) = (&*session.worker, &mut session.state);
+        settle(worker, state, self.lease, &request, summary);
+        session
+            .transaction
+            .note_start(worker, state, &request, self.was_unused, true);
+        let now = Instant::now();
+        worker.metrics.count_query(kind);
+        worker.metrics.own.short_path.add(1);
+        record(worker, state, &mut request, Ok(summary), now - self.started);
+        if request.ends_transaction.is_some() {
+            session.transaction_since = None;
+        }
+        session.context.diagnostics = None;
+        give_back(request.wire);
+        incoming.finish();
+        session.end_command(&Ok(()), now);
+    }
+}
+
+/// Whether `deadline` has passed. If not, the task is woken by then. An earlier alarm is left to ring first, so that
+/// statements with a time limit need not set a timer each.
+fn has_passed(
+    alarm: &mut Option<Pin<Box<Sleep>>>,
+    deadline: Instant,
+    context: &mut Context<'_>,
+) -> bool {
+    let deadline = deadline.into();
+    let alarm = alarm.get_or_insert_with(|| Box::pin(sleep_until(deadline)));
+    if alarm.deadline() > deadline {
+        alarm.as_mut().reset(deadline);
+    }
+    while alarm.as_mut().poll(context).is_ready() {
+        if alarm.deadline() == deadline {
+            return true;
+        }
+        alarm.as_mut().reset(deadline);
+    }
+    false
+}
