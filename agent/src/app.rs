@@ -174,6 +174,7 @@ fn start_checks(
     if let Some(rows) = &rows {
         tasks.spawn(rows.clone().run(cancel.clone()));
     }
+    let table_cache = tablet::size_table_caches(config, cancel, tasks);
     let (found, unresolved_names) = watch::channel(Vec::new());
     let (names, cancel) = (
         host_names::check(config.clone(), topology.clone(), found),
@@ -189,6 +190,7 @@ fn start_checks(
     Problems {
         unresolved_names,
         rows,
+        table_cache,
         accounts: supervisor.map(|it| it.account_problem.clone()),
     }
 }
@@ -452,8 +454,10 @@ fn start_router(
     let mut routing = vt_router::Config::new(section.listen, users, backend);
     routing.statement_time_max = section.statement_time_max;
     routing.transaction_time_max = section.transaction_time_max;
-    let tablet = config.tablet.as_ref();
-    let own_cell = tablet.map(|(tablet, _)| tablet.alias.cell().clone());
+    let own_cell = config
+        .tablet
+        .as_ref()
+        .map(|(tablet, _)| tablet.alias.cell().clone());
     routing.cell = section.cell.clone().or(own_cell);
     routing.replica_lag_ms_max = section
         .replica_lag_max
@@ -462,6 +466,8 @@ fn start_router(
         .client_write_time_max
         .unwrap_or(routing.client_write_time_max);
     routing.no_scatter = section.no_scatter;
+    routing.has_short_path = !section.is_short_path_off;
+    routing.local_server = tablet::local_server(config);
     routing
         .keyspaces_by_sql
         .clone_from(&section.keyspaces_by_sql);

@@ -101,6 +101,8 @@ pub struct RouterConfig {
     pub keyspaces_by_sql: Option<ReplicaSetName>,
     /// Clients are offered no TLS.
     pub is_tls_off: bool,
+    /// All statements take the router's full path.
+    pub is_short_path_off: bool,
     /// The server version to report to clients, instead of the router's default.
     pub server_version: Option<String>,
     pub limits: RouterLimits,
@@ -365,6 +367,7 @@ fn resolve_router(
     });
     let is_tls_required = section.flag("tls_required");
     let is_tls_off = section.flag("tls_off");
+    let is_short_path_off = section.flag("short_path_off");
     if is_tls_required && is_tls_off {
         section.mistake(
             "tls_required and tls_off are both set, so no client could connect; remove one",
@@ -392,6 +395,7 @@ fn resolve_router(
         no_scatter,
         keyspaces_by_sql,
         is_tls_off,
+        is_short_path_off,
         server_version,
         limits,
         audit,

@@ -30,6 +30,7 @@ pub mod safe_settings;
 pub mod server_metrics;
 pub mod service;
 pub mod staged;
+pub mod table_caches;
 pub mod table_sizes;
 pub mod uncopied;
 pub mod users;

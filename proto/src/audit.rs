@@ -190,6 +190,7 @@ words! {
         CertificateSoon = "certificate-soon",
         ClockOff = "clock-off",
         FilesShort = "files-short",
+        TableCacheShort = "table-cache-short",
         MemoryShort = "memory-short",
         ProgramReplaced = "program-replaced",
         HostSetting = "host-setting",

@@ -4,12 +4,12 @@ use std::{path::Path, sync::Arc};
 
 use tokio::{sync::watch, task::JoinSet};
 use tokio_util::sync::CancellationToken;
-use vt_proto::routing::RoutingSnapshot;
-use vt_router::topology::Topology;
+use vt_proto::{routing::RoutingSnapshot, topology::Endpoint, wire::TableCacheOverflow};
+use vt_router::{LocalServer, topology::Topology};
 
 use crate::{
     config::Config,
-    mysqld::Layout,
+    mysqld::{Layout, table_caches::Sizer},
     recovery::Recovery,
     supervisor::Handle,
     tasks::{replay::Archives, workflows},
@@ -52,4 +52,36 @@ pub(super) fn archives(
         config_path: std::path::absolute(path)?,
         orders: line.orders.subscribe(),
     }))
+}
+
+/// The tablet's mysqld, which the router reaches through its Unix socket.
+pub(super) fn local_server(config: &Config) -> Option<LocalServer> {
+    let (tablet, mysqld) = config.tablet.as_ref()?;
+    Some(LocalServer {
+        endpoint: Endpoint {
+            host: tablet.host.clone(),
+            port: mysqld.port,
+        },
+        socket: Layout::new(&config.data_dir, None).socket(),
+    })
+}
+
+/// Starts sizing the table caches of the tablet's mysqld, if there is one. The result says when they overflow.
+pub(super) fn size_table_caches(
+    config: &Config,
+    cancel: &CancellationToken,
+    tasks: &mut JoinSet<()>,
+) -> watch::Receiver<Option<TableCacheOverflow>> {
+    let (overflow, found) = watch::channel(None);
+    if let Some((_, mysqld)) = &config.tablet {
+        let sizer = Sizer {
+            socket: Layout::new(&config.data_dir, None).socket(),
+            password: config.credentials.admin.clone(),
+            include: mysqld.include.clone(),
+            overflow,
+        };
+        let running = cancel.clone().run_until_cancelled_owned(sizer.run());
+        tasks.spawn(async move { running.await.unwrap_or_default() });
+    }
+    found
 }

@@ -12,6 +12,8 @@ use std::{
     path::{Path, PathBuf},
 };
 
+use nix::sys::resource::{Resource, getrlimit};
+
 use super::{Layout, safe_settings, version::Version};
 use crate::guard::{SOCKET_PATH_LENGTH_MAX, write_durably};
 
@@ -27,6 +29,9 @@ const CONNECTIONS_MAX: &str = "512";
 /// The most connections reserved for other accounts when one account is at its limit. Commits that wait for a semi-sync
 /// acknowledgement may use all of the routers' connections, and the replica must still be able to connect.
 const CONNECTIONS_KEPT_MAX: u32 = 32;
+
+/// mysqld's `open_files_limit`, as in its systemd unit. Every table of every shard is a file.
+const OPEN_FILES_MAX: u64 = 65_536;
 
 /// The mysqld settings that differ between tablets.
 #[derive(Clone, Debug)]
@@ -140,7 +145,7 @@ impl Settings {
             ),
             ("innodb_log_buffer_size", "16M"),
             // Use few, large table cache instances: a connection uses only one, and a join over 16 shards opens dozens
-            // of tables.
+            // of tables. `table_caches` raises both sizes with the number of tables.
             ("table_open_cache", "2000"),
             ("table_open_cache_instances", "4"),
             ("table_definition_cache", "1000"),
@@ -163,6 +168,12 @@ impl Settings {
         let connections = self.connections_max();
         let of_one_account = connections - (connections / 8).min(CONNECTIONS_KEPT_MAX);
         defaults.push(("max_user_connections", of_one_account.to_string()));
+        // This cannot be raised while mysqld runs. mysqld would keep its soft limit if it asked for more than the hard one.
+        let hard_limit = getrlimit(Resource::RLIMIT_NOFILE).map_or(0, |(_, hard)| hard);
+        defaults.push((
+            "open_files_limit",
+            hard_limit.min(OPEN_FILES_MAX).to_string(),
+        ));
         let pool = self.innodb_buffer_pool_size.as_deref().unwrap_or("128M");
         defaults.push(("innodb_buffer_pool_size", pool.to_owned()));
         if self.version.has_native_foreign_keys_setting() {
@@ -264,6 +275,11 @@ pub fn binlog_expire_s(include: Option<&Path>) -> u64 {
 pub fn include_text(include: Option<&Path>) -> String {
     let text = include.map(fs::read_to_string);
     text.and_then(Result::ok).unwrap_or_default()
+}
+
+/// Whether the include file's text has this setting.
+pub fn include_sets(text: &str, name: &str) -> bool {
+    vt_proto::text::options(text).any(|(_, key, _)| plain_key(key) == name)
 }
 
 fn number<T: std::str::FromStr + Default>(include: Option<&Path>, name: &str, ours: &str) -> T {

@@ -22,7 +22,7 @@ use vt_proto::{
     log_tail::BYTES_MAX,
     wire::{
         HostFacts, Inspect, Inspection, LockWait, LogFile, MysqldSettings, ProcessFacts,
-        SecurityFacts, TableSizes,
+        SecurityFacts, TableCacheOverflow, TableSizes,
     },
 };
 use vt_router::{RouterHandle, observe::activity::Watcher, users};
@@ -54,6 +54,7 @@ pub struct Problems {
     /// Why the users' MySQL accounts cannot be updated, or empty. `None` if this agent has no tablet.
     pub accounts: Option<watch::Receiver<String>>,
     pub rows: Option<Arc<RowChecker>>,
+    pub table_cache: watch::Receiver<Option<TableCacheOverflow>>,
 }
 
 pub struct Inspector {
@@ -195,6 +196,7 @@ impl Inspector {
                 .collect(),
             mysqld_settings: self.mysqld_settings(),
             security: Some(security_facts(&self.config)),
+            table_cache_overflow: *self.problems.table_cache.borrow(),
             unix_ms: 0,
         };
         facts

@@ -119,6 +119,10 @@ const ELSEWHERE: &[(FindingId, &str)] = &[
         FindingId::PasswordChange,
         "tests/scripts/hosts/security-checks.sh",
     ),
+    (
+        FindingId::TableCacheShort,
+        "tests/movement/scenarios/servers.py",
+    ),
     (FindingId::VersionMixed, "tests/scripts/upgrade-mysql"),
     (
         FindingId::RowsDiffer,

@@ -96,7 +96,21 @@ pub(super) fn look(tablet: &Tablet, host: &Host, about: &mut About<'_>) {
     for facts in &facts.processes {
         process(tablet, facts, about);
     }
+    table_cache(tablet, facts, about);
     settings(tablet, facts, about);
+}
+
+fn table_cache(tablet: &Tablet, facts: &HostFacts, about: &mut About<'_>) {
+    let (alias, host) = (&tablet.alias, &tablet.mysql.host);
+    if let Some(overflow) = &facts.table_cache_overflow {
+        let (size, rate) = (overflow.size, overflow.per_second);
+        let wanted = overflow.wanted.max(size.saturating_mul(2));
+        about.warn(
+            Id::TableCacheShort,
+            format!("mysqld of {alias} closes {rate} tables per second, because its table_open_cache of {size} is full; queries over shards are slow"),
+            format!("On {host}, if it has the memory: run `SET GLOBAL table_open_cache = {wanted}` on mysqld, and put that into its include file"),
+        );
+    }
 }
 
 fn process(tablet: &Tablet, facts: &ProcessFacts, about: &mut About<'_>) {

@@ -228,6 +228,10 @@ fn each_host_fault_is_reported_as_the_expected_problem() {
             "memory-short",
         ),
         (|it| it.processes[0].open_files = Some(900), "files-short"),
+        (
+            |it| it.table_cache_overflow = Some(Default::default()),
+            "table-cache-short",
+        ),
         (|it| it.processes[0].is_replaced = true, "program-replaced"),
         (|it| it.swap_bytes = 1, "host-setting"),
         (|it| (it.swap_bytes, it.swappiness) = (1, Some(1)), ""),

@@ -27,8 +27,8 @@ pub fn finding(finding: &Finding) -> Finding {
         BackupOld | CertificateSoon | ClockOff | CoordinatorMissing | DiskFailing | DiskFull
         | DiskSoonFull | Dns | Drained | FilesShort | Held | HostSetting | MemoryShort
         | MysqldSetting | NotBackedUp | OneLossStopsWrites | ProgramReplaced | RowsDiffer
-        | SharedAccount | SwitchUnverified | TablesNotCopied | TabletSilent | TransactionsLost
-        | VersionMixed | WorkflowStopped => (sentence.clone(), next_step),
+        | SharedAccount | SwitchUnverified | TableCacheShort | TablesNotCopied | TabletSilent
+        | TransactionsLost | VersionMixed | WorkflowStopped => (sentence.clone(), next_step),
         AccountRefused | BackupTrouble | Blocked | IdsDoubled | MysqldDown | NoPrimary
         | ReplicationStopped | RestoreGap | RowsHidden | WritesWait => {
             (up_to(sentence, ": "), next_step)
