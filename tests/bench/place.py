@@ -153,6 +153,11 @@ def cluster(place, keyspaces=(KEYSPACE,), size=()):
     folder = place.folder / "cluster"
     place.cleanups.append(lambda: os.environ.get("BENCH_KEEP") == "1" or vtctl(folder, "local", "down", "--purge"))
     vtctl(folder, "local", "up", "--base-port", str(free_base_port()), *size)
+    if os.environ.get("VT_SHORT_PATH") == "off":
+        vtctl(folder, "local", "down")
+        for file in folder.glob("config/agent-*.toml"):
+            file.write_text(file.read_text().replace("[router]\n", "[router]\nshort_path_off = true\n"))
+        vtctl(folder, "local", "up")
     for keyspace in keyspaces:
         vtctl(folder, "keyspace", "create", keyspace, "--replica-set", "main")
     tablets = json.loads(vtctl(folder, "tablet", "list", "-o", "json"))

@@ -18,10 +18,12 @@ FIGURES = [
 POINT_SELECT = "oltp_point_select"
 GOALS = [
     ("p50_us", 1, HAPROXY, 1.0),
-    ("cpu_us", 16, HAPROXY, 1.1),
+    ("cpu_us", 16, HAPROXY, 1.0),
     ("cpu_us", 16, SHARING, 0.6),
 ]
-IDLE_KIB_MAX = 8
+MIXED_GOALS = [("cpu_us", 16, HAPROXY, 1.0)]
+GOALS_BY_SCRIPT = {POINT_SELECT: GOALS, "oltp_read_write": MIXED_GOALS}
+IDLE_KIB_MAX = 6
 # Of long answers, through one core.
 GIGABYTES_PER_CORE_MIN = 1
 IDLE_PERCENT_MAX = 1
@@ -68,8 +70,8 @@ def metrics(names, scenarios, results):
                 if peer_name == OURS or not peer:
                     continue
                 goal = next(
-                    (limit for figure, threads, name, limit in GOALS
-                     if (figure, threads, name) == (attribute, scenario.threads, peer_name) and scenario.script == POINT_SELECT),
+                    (limit for figure, threads, name, limit in GOALS_BY_SCRIPT.get(scenario.script, [])
+                     if (figure, threads, name) == (attribute, scenario.threads, peer_name)),
                     None,
                 )
                 ratio = ours / peer

@@ -27,6 +27,7 @@ TABLES = (
     "CREATE TABLE account (owner INT, n INT, balance INT, PRIMARY KEY (owner, n), KEY (balance))"
 )
 LOADED_ROWS = 300_000
+BUSY_TABLES = 200
 # Replicas apply, and servers purge, for a while after a round of writes.
 CALM_SECONDS_MAX = 2
 
@@ -40,12 +41,8 @@ class Bench:
         self.folder, self.rows = place.folder, []
         self.direct, self.router = places.cluster(place, size=("--replica-sets", "2", "--tablets", "2"))
         cluster = place.folder / "cluster"
-        vschema = place.folder / "vschema.json"
-        tables = {table: {"column_vindexes": [{"column": key, "name": "hash"}]} for table, key in KEYS.items()}
-        vschema.write_text(json.dumps({"sharded": True, "vindexes": {"hash": {"type": "hash"}}, "tables": tables}))
         for keyspace, (shards, sets) in KEYSPACES.items():
-            places.vtctl(cluster, "keyspace", "create", keyspace, "--sharded", f"--shards={shards}", *(f"--replica-set={it}" for it in sets))
-            places.vtctl(cluster, "vschema", "apply", "--keyspace", keyspace, str(vschema))
+            self.create_keyspace(keyspace, shards, sets, KEYS)
         for keyspace in (places.KEYSPACE, "four", "apart"):
             places.vtctl(cluster, "schema", "apply", "--keyspace", keyspace, "--sql", TABLES)
         self.servers = {}
@@ -58,6 +55,13 @@ class Bench:
         for keyspace in (places.KEYSPACE, "sixteen"):
             options = ["--auto_inc=off", "--rand-type=uniform", "prepare"]
             measure.sysbench(self.folder, self.path(keyspace), "oltp_point_select", options, measure.PREPARE_SECONDS_MAX)
+
+    def create_keyspace(self, keyspace: str, shards: int, sets: tuple[str, ...], keys: dict[str, str]) -> None:
+        cluster, vschema = self.folder / "cluster", self.folder / "vschema.json"
+        tables = {table: {"column_vindexes": [{"column": key, "name": "hash"}]} for table, key in keys.items()}
+        vschema.write_text(json.dumps({"sharded": True, "vindexes": {"hash": {"type": "hash"}}, "tables": tables}))
+        places.vtctl(cluster, "keyspace", "create", keyspace, "--sharded", f"--shards={shards}", *(f"--replica-set={it}" for it in sets))
+        places.vtctl(cluster, "vschema", "apply", "--keyspace", keyspace, str(vschema))
 
     def path(self, keyspace):
         path = copy.copy(self.router)
@@ -103,7 +107,7 @@ class Bench:
             def cost(keyspace):
                 return lambda: self.cost(self.router.pids, self.path(keyspace), "oltp_point_select", f"--db-ps-mode={mode}", "--threads=8")
 
-            self.pair(f"point select, {name} / unsharded", "router us", cost("sixteen"), cost(places.KEYSPACE), "+2 us", lambda a, b: a - b <= 2)
+            self.pair(f"point select, {name} / unsharded", "router us", cost("sixteen"), cost(places.KEYSPACE), "1.05", lambda a, b: a <= 1.05 * b)
 
     def scatters(self):
         bounds = ["", *(f"{number:x}0" for number in range(1, 16)), ""]
@@ -158,7 +162,23 @@ class Bench:
             return once
 
         for name, keyspace in (("4 shards", "four"), ("two sets", "apart")):
-            self.pair(f"LOAD DATA, {name} / mysqld directly", "1000 rows/s", rate(self.path(keyspace)), rate(self.direct), "0.7", lambda a, b: a >= 0.7 * b)
+            self.pair(f"LOAD DATA, {name} / mysqld directly", "1000 rows/s", rate(self.path(keyspace)), rate(self.direct), "0.8", lambda a, b: a >= 0.8 * b)
+
+    def many_tables(self) -> None:
+        self.create_keyspace("many", 16, SETS[:1], {f"sbtest{it + 1}": "id" for it in range(BUSY_TABLES)})
+        path, size = self.path("many"), "--table-size=160"
+        options = [f"--tables={BUSY_TABLES}", size, "--auto_inc=off", "--create_secondary=off", "prepare"]
+        measure.sysbench(self.folder, path, "oltp_point_select", options, 5 * measure.PREPARE_SECONDS_MAX)
+
+        def microseconds(tables: int) -> float:
+            return 1e6 / self.rate(path, "oltp_point_select", f"--tables={tables}", size, "--db-ps-mode=disable", "--threads=8", seconds=5)
+
+        # The first run opens the tables.
+        microseconds(BUSY_TABLES)
+        self.pair(
+            f"point select, {BUSY_TABLES} tables / 2 tables", "us",
+            lambda: microseconds(BUSY_TABLES), lambda: microseconds(2), "1.1", lambda a, b: a <= 1.1 * b,
+        )
 
     def two_sets(self):
         """Each replica set gets one processor, as if it had a host of its own. Router and clients share them."""
@@ -181,7 +201,7 @@ def main():
     with places.Place() as place:
         bench = Bench(place)
         print(f"{'ours / peer':<44}{'unit':<14}{'ours':>9}{'peer':>9}{'ratio':>7}  goal")
-        for part in (bench.points, bench.scatters, bench.cache, bench.bulk, bench.load_data, bench.two_sets):
+        for part in (bench.points, bench.scatters, bench.cache, bench.bulk, bench.load_data, bench.many_tables, bench.two_sets):
             part()
     output = pathlib.Path(os.environ["BENCH_OUTPUT"])
     output.parent.mkdir(parents=True, exist_ok=True)

@@ -93,15 +93,13 @@ def failover(output: str) -> Figures:
 
 def sharding(output: str) -> Figures:
     table, goals = [["workload", "compared with", "measured", "result"]], []
-    units = {"router us": "the agent's CPU time", "mysqld us": "mysqld's CPU time", "1000 rows/s": "rows/s"}
-    pattern = r"(.+?) / (.+?) *(router us|mysqld us|statements|1000 rows/s|commits/s) +([\d.]+) +([\d.]+) +([\d.]+)"
-    for what, peer, unit, ours, theirs, ratio, goal, verdict in find(pattern + r" *(?:(\S.*): (met|NOT met))?", output):
-        result = f"{float(ours) - float(theirs):+.1f} µs" if unit == "router us" else f"{ratio} x"
-        table.append([what, peer, units.get(unit, unit), result])
+    units = {"router us": "the agent's CPU time", "mysqld us": "mysqld's CPU time", "1000 rows/s": "rows/s", "us": "time"}
+    pattern = r"(.+?) / (.+?) *(router us|mysqld us|statements|1000 rows/s|commits/s| us) +([\d.]+) +([\d.]+) +([\d.]+)"
+    for what, peer, unit, _, _, ratio, goal, verdict in find(pattern + r" *(?:(\S.*): (met|NOT met))?", output):
+        table.append([what, peer, units.get(unit.strip(), unit), f"{ratio} x"])
         if goal:
             sign = ">=" if unit.endswith("/s") else "<="
-            limit = goal.replace("us", "µs") if unit == "router us" else f"{goal} x"
-            goals.append([what, f"{sign} {limit}", yes_or_no(verdict == "met")])
+            goals.append([what, f"{sign} {goal} x", yes_or_no(verdict == "met")])
     return Figures([table], goals)
 
 
@@ -111,6 +109,8 @@ def queries(output: str) -> Figures:
     for workload, layout, fast, count, share, others, verdict in find(pattern, output):
         table.append([workload, layout, count, fast, f"{share} %", others])
         goals.append([f"{workload}, {layout}", ">= 90 % fast, none worse than slow", yes_or_no(verdict == "met")])
+    for workload, layout, share, goal in find(r"(\w+), (two sets): (\d+)% within 2 x \+ 2 ms; the goal is (\d+)%", output):
+        goals.append([f"{workload}, {layout}", f">= {goal} % within 2 x + 2 ms", f"{yes_or_no(int(share) >= int(goal))}: {share} %"])
     return Figures([table], goals)
 
 

@@ -31,7 +31,7 @@ switchover 1: gap 70 ms
 """
 SHARDING = """\
 ours / peer                                 unit               ours     peer  ratio  goal
-point select, text / unsharded              router us          51.5     50.0   1.03  +2 us: met
+point select, text / unsharded              router us          51.5     50.0   1.03  1.05: met
 plan cache hits / all, oltp_read_write      statements         80.0    100.0   0.80  \n\
 UPDATE of 50 rows, two replica sets / one   commits/s         150.0    100.0   1.50  1.8: NOT met
 """
@@ -101,15 +101,17 @@ class Tables(unittest.TestCase):
 
     def test_sharding(self) -> None:
         figures = tables.sharding(SHARDING)
-        self.assertEqual([it[3] for it in figures.tables[0][1:]], ["+1.5 µs", "0.80 x", "1.50 x"])
-        self.assertEqual([it[1:] for it in figures.goals], [["<= +2 µs", "yes"], [">= 1.8 x", "no"]])
+        self.assertEqual([it[3] for it in figures.tables[0][1:]], ["1.03 x", "0.80 x", "1.50 x"])
+        self.assertEqual([it[1:] for it in figures.goals], [["<= 1.05 x", "yes"], [">= 1.8 x", "no"]])
 
     def test_queries(self) -> None:
-        layouts = {"one_set": SimpleNamespace(verdict=Verdict.HOLDS), "two_sets": SimpleNamespace(verdict=Verdict.SLOW)}
+        times = (("unsharded", Verdict.HOLDS, 1), ("one_set", Verdict.HOLDS, 4), ("two_sets", Verdict.SLOW, 9))
+        layouts = {name: SimpleNamespace(verdict=verdict, ms=ms) for name, verdict, ms in times}
         with contextlib.redirect_stdout(io.StringIO()) as output:
             queries_report.print_summary("shop", [SimpleNamespace(layouts=layouts)])
         rows = tables.queries(output.getvalue()).tables[0][1:]
         self.assertEqual(rows, [["shop", "one set", "1", "1", "100 %", ""], ["shop", "two sets", "1", "0", "0 %", "1 slow"]])
+        self.assertEqual(tables.queries(output.getvalue()).goals[-1][1:], [">= 75 % within 2 x + 2 ms", "no: 0 %"])
 
     def test_commits(self) -> None:
         figures = tables.commits(COMMITS)

@@ -13,6 +13,6 @@ mod servers;
 mod steps;
 
 pub use prepare::{prepare, prepare_again};
-pub use questions::{describe, plan, plan_orphan_deletion, values_of};
+pub use questions::{describe, plan, plan_orphan_deletion, template, values_of};
 pub use servers::{Changes, Lookups, Row, Rows, Servers};
 pub use steps::run_steps;

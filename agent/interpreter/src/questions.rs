@@ -2,7 +2,8 @@
 
 use vt_planner::sharding::{
     Answer, Answers, Catalog, Column, Entries, Estimate, Keys, Part, Plan, Probe, Query, Question,
-    Refusal, Route, StepKind, WriteStep, route, shape, variable_values, variables_query,
+    Refusal, Route, Skeleton, StepKind, Template, WriteStep, route, shape, variable_values,
+    variables_query,
 };
 
 use crate::details;
@@ -13,8 +14,8 @@ use crate::steps::run_steps;
 const QUESTIONS_MAX: usize = 1_024;
 /// MySQL's ER_TOO_BIG_SELECT.
 const TOO_BIG_SELECT: u16 = 1104;
-/// The limit on the total size of the keys returned by one probe (a query that the planner runs to plan).
-const PROBE_BYTES_MAX: usize = 4 << 20;
+/// The limit on the total size of the literals from one probe (a query that the planner runs to plan).
+const PROBE_BYTES_MAX: usize = 8 << 20;
 
 /// Errors that another plan may avoid: a missing privilege (1142, 1143), a planner refusal (1235), an expression that
 /// the statement itself may skip or ignore (1242, 1690), and an ambiguous table in FOR UPDATE OF (3568, 3569).
@@ -78,6 +79,37 @@ pub async fn describe<S: Servers>(
             .await?
             .route,
     )
+}
+
+/// The plan for all statements like `sql`, if one literal decides their shard. It reads no rows, and uses up no ids.
+pub async fn template<S: Servers>(
+    servers: &mut S,
+    scope: &mut S::Scope,
+    sql: &[u8],
+) -> Result<Option<Template>, S::Error> {
+    let (options, modes) = servers.dialect();
+    let planner = |catalog: &dyn Catalog, answers: &Answers| {
+        let plan = route(sql, &options, modes, catalog, answers).ok();
+        let plan = plan.filter(|it| match &it.route {
+            Route::Ask(question) => matches!(
+                question,
+                Question::Columns { .. }
+                    | Question::Keys { .. }
+                    | Question::Details { .. }
+                    | Question::RaiseSequence { .. }
+            ),
+            _ => it.fetches.is_empty(),
+        });
+        Ok(plan.unwrap_or_else(|| Plan::of(Route::Anywhere)))
+    };
+    let plan = answer_all(servers, scope, true, Answers::default(), planner).await?;
+    let (mut skeleton, catalog) = (Skeleton::default(), servers.catalog(scope));
+    Ok(match plan.route {
+        Route::One(part) if skeleton.read(sql, &options) => {
+            Template::of(sql, &skeleton, (&options, modes), catalog, &part)
+        }
+        _ => None,
+    })
 }
 
 /// Plans the deletion of lookup rows whose owner rows are gone. It needs its own transaction, after the client's.
@@ -232,15 +264,13 @@ async fn join_keys<S: Servers>(servers: &mut S, probe: &Probe) -> Result<Answer,
         .await?;
     let (mut rows, mut bytes) = (Some(Vec::new()), 0);
     let take = |_, row: &Row| {
-        bytes += row.iter().flatten().map(Vec::len).sum::<usize>();
         // Beyond the limit, read and discard the remaining rows, because an error would end the statement.
-        match (
-            &mut rows,
-            probe.literals(row).filter(|_| bytes <= PROBE_BYTES_MAX),
-        ) {
-            (Some(rows), Some(row)) => rows.push(row),
-            _ => rows = None,
-        }
+        rows = rows.take().and_then(|mut rows: Vec<_>| {
+            let row = probe.literals(row, rows.len())?;
+            bytes += row.iter().map(Vec::len).sum::<usize>();
+            rows.push(row);
+            (bytes <= PROBE_BYTES_MAX).then_some(rows)
+        });
         Ok(())
     };
     servers.fetch(&probe.fetches, take).await?;

@@ -1,7 +1,8 @@
-//! LOAD DATA LOCAL in a sharded keyspace. The router reads the file and turns its rows into INSERT statements, which it
-//! plans like any other.
+//! LOAD DATA LOCAL in a sharded keyspace. The router reads the file, and either divides its lines among the shards or
+//! turns them into INSERT statements, which it plans like any other.
 
 mod fields;
+mod shard_files;
 
 use vt_sql::{
     LexOptions, Span, TokenKind,
@@ -12,6 +13,8 @@ use vt_sql::{
 };
 
 use self::fields::{Field, Format};
+use self::shard_files::KeyField;
+pub use self::shard_files::ShardFile;
 use crate::sharding::{Column, Refusal};
 
 /// A parsed LOAD DATA statement, and how much of its file has been read.
@@ -33,6 +36,8 @@ pub struct LoadData {
     /// The columns of SET, with their expressions.
     computed: Vec<(Vec<u8>, Vec<Piece>)>,
     has_backslash_escapes: bool,
+    /// Set if lines may be passed to the shards as they are.
+    key: Option<KeyField>,
 }
 
 #[derive(Debug, PartialEq, Eq)]
@@ -282,6 +287,7 @@ impl LoadData {
             is_text: Vec::new(),
             computed,
             has_backslash_escapes: !options.no_backslash_escapes,
+            key: None,
         })
     }
 
@@ -330,15 +336,26 @@ impl LoadData {
         Ok(())
     }
 
+    /// Passes over the lines of IGNORE n LINES at the start of `bytes`, and returns their length.
+    pub fn skip_lines(&mut self, bytes: &[u8], is_end: bool) -> usize {
+        let mut skipped = 0;
+        while self.lines_to_skip > 0
+            && let Some(length) = self.format.skip_line(&bytes[skipped..], is_end)
+        {
+            skipped += length;
+            self.lines_to_skip -= 1;
+        }
+        skipped
+    }
+
     /// Converts the complete lines at the start of `bytes` to one statement. `is_end` means the file has no more bytes.
     pub fn batch(&mut self, bytes: &[u8], is_end: bool) -> Batch {
-        let mut batch = Batch::default();
-        while self.lines_to_skip > 0 {
-            let Some(length) = self.format.skip_line(&bytes[batch.length..], is_end) else {
-                return batch;
-            };
-            batch.length += length;
-            self.lines_to_skip -= 1;
+        let mut batch = Batch {
+            length: self.skip_lines(bytes, is_end),
+            ..Batch::default()
+        };
+        if self.lines_to_skip > 0 {
+            return batch;
         }
         batch.sql = self.head();
         let mut fields = Vec::new();
@@ -364,16 +381,22 @@ impl LoadData {
         batch
     }
 
-    /// The start of the generated INSERT. As in MySQL, LOCAL implies IGNORE, because an upload cannot be stopped.
-    fn head(&self) -> Vec<u8> {
-        let stored = self.targets.iter().filter_map(|it| match it {
+    /// The columns that are filled straight from fields.
+    fn stored_columns(&self) -> impl Iterator<Item = &Vec<u8>> {
+        self.targets.iter().filter_map(|it| match it {
             Target::Column(name) => Some(name),
             Target::Variable(_) => None,
-        });
-        let names: Vec<_> = stored
-            .chain(self.computed.iter().map(|it| &it.0))
-            .map(|it| quoted(it))
-            .collect();
+        })
+    }
+
+    fn column_list(&self) -> Vec<u8> {
+        let computed = self.computed.iter().map(|it| &it.0);
+        let names = self.stored_columns().chain(computed).map(|it| quoted(it));
+        Vec::from_iter(names).join(&b',')
+    }
+
+    /// The start of the generated INSERT. As in MySQL, LOCAL implies IGNORE, because an upload cannot be stopped.
+    fn head(&self) -> Vec<u8> {
         let verb: &[u8] = if self.replaces {
             b"REPLACE INTO "
         } else {
@@ -389,7 +412,7 @@ impl LoadData {
             verb,
             &path.join(&b'.'),
             b" (",
-            &names.join(&b','),
+            &self.column_list(),
             b") VALUES ",
         ]
         .concat()
@@ -457,7 +480,7 @@ impl LoadData {
 mod tests {
     use super::*;
 
-    fn load(sql: &str) -> LoadData {
+    pub(super) fn load(sql: &str) -> LoadData {
         let mut load = LoadData::parse(sql.as_bytes(), &LexOptions::default()).unwrap();
         let columns = ["a", "b"].map(|it| Column::of_type(it, "text", "text"));
         load.complete(&columns, "utf8mb4").unwrap();

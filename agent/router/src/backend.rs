@@ -178,6 +178,8 @@ pub struct Request {
     pub lock: Option<Box<LockChange>>,
     /// Whether this is LOAD DATA LOCAL, for which the server requests a file from the client.
     pub uploads: bool,
+    /// The file for the router's own LOAD DATA LOCAL.
+    pub file: Option<Rc<[u8]>>,
     /// Whether this is an `information_schema` query that runs in the keyspace it asks about.
     pub is_detour: bool,
     /// The id in the OK packet was stored explicitly, not generated, so LAST_INSERT_ID() must not change.
@@ -223,6 +225,7 @@ impl Request {
             savepoint: None,
             lock: None,
             uploads: false,
+            file: None,
             is_detour: false,
             keeps_insert_id: false,
             digest: None,

@@ -145,6 +145,7 @@ impl CatalogCache {
             sources: Vec::new(),
             is_private: false,
             has_usual_precision: true,
+            has_wide_charset: false,
             has_snapshot: true,
             has_older_snapshot: false,
 
@@ -415,6 +416,7 @@ pub struct StatementCatalog {
     /// The table metadata read for this statement may depend on the session, so it is not cached.
     pub is_private: bool,
     pub has_usual_precision: bool,
+    pub has_wide_charset: bool,
     pub has_snapshot: bool,
     pub has_older_snapshot: bool,
 

@@ -117,7 +117,8 @@ pub enum Reply {
     Packets(Vec<u8>),
     /// Send an OK packet with these counts and this sequence id.
     Changed(Changes, u8),
-    /// The rows have been sent. End them with a packet that has this sequence id.
+    /// The rows have been sent. End them with a packet that has this sequence id, and only then call
+    /// [`Executor::close_snapshot`], so that the client need not wait for that.
     EndOfRows(Diagnostics, u8),
 }
 
@@ -212,9 +213,13 @@ impl Executor<'_> {
             let reply = self
                 .plan_and_run(&mut catalog, (sql, analysis), is_binary, sequence)
                 .await;
+            self.context.new_ids = None;
+            if let Ok(Reply::EndOfRows(..)) = reply {
+                (self.context.may_be_overtaken, self.context.upsert_repeats) = (false, 0);
+                return reply;
+            }
             // End any transaction that the router began for a query; it has nothing to commit. A write ends its own.
             let was_implicit = self.close_snapshot().await;
-            self.context.new_ids = None;
             if std::mem::take(&mut self.context.may_be_overtaken)
                 && let Err(Failure::Answer(error)) = &reply
                 && (error.code() == DUPLICATE_ENTRY || is_alone && self.end_deadlock(error).await)

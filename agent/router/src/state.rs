@@ -331,6 +331,15 @@ impl State {
         told.map_or_else(of_collation, |it| String::from_utf8_lossy(it).into_owned())
     }
 
+    /// Whether `character_set_connection` has several bytes even for ASCII characters.
+    #[must_use]
+    pub fn has_wide_charset(&self) -> bool {
+        let collation = self.setting(b"collation_connection");
+        let name = collation.or(self.setting(b"character_set_connection"));
+        let wide: [&[u8]; 3] = [b"ucs2", b"utf16", b"utf32"];
+        name.is_some_and(|name| wide.iter().any(|it| name.starts_with(it)))
+    }
+
     /// The `sql_mode` flags that change operator precedence.
     #[must_use]
     pub fn modes(&self) -> Modes {

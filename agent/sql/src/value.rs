@@ -83,6 +83,11 @@ const INEXACT: u8 = b'!';
 /// The character sets in which every character survives a round trip through UTF-8.
 const UNICODE_SAFE: [&str; 4] = ["utf8mb4", "utf8mb3", "utf8", "latin1"];
 
+/// A value's own bytes, or NULL, as [`Form::read`] expects them.
+pub fn tagged_plain(value: Option<&[u8]>) -> Vec<u8> {
+    value.map_or(Vec::new(), |it| [&[PLAIN], it].concat())
+}
+
 impl Form {
     /// How to read a table's column exactly, given its `DATA_TYPE` and `COLLATION_NAME` in `information_schema`.
     pub fn of_column(data_type: &str, collation: &str) -> Self {

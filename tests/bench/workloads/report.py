@@ -50,6 +50,11 @@ def print_summary(workload: str, results: list[Result]) -> None:
         others = "".join(f", {counts[it]} {it}" for it in Verdict if it != Verdict.HOLDS and counts[it])
         goal = "goal met" if met else "goal NOT met"
         print(f"{workload}, {layout.title}: {counts[Verdict.HOLDS]} of {len(results)} hold ({share:.0%}){others}; {goal}")
+    if workload == "shop":
+        layout = SHARDED[-1]
+        times = ((it.layouts[UNSHARDED.name].ms, it.layouts[layout.name].ms) for it in results)
+        close = sum(plain is not None and sharded is not None and sharded <= 2 * plain + 2 for plain, sharded in times)
+        print(f"{workload}, {layout.title}: {close / len(results):.0%} within 2 x + 2 ms; the goal is 75%")
 
 
 def print_legend() -> None:

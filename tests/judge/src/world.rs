@@ -193,6 +193,10 @@ impl Catalog for World {
         !self.is_lenient
     }
 
+    fn receives_dates(&self) -> bool {
+        true
+    }
+
     fn has_usual_precision(&self) -> bool {
         !self.has_own_precision
     }

@@ -10,6 +10,7 @@ from pathlib import Path
 
 from ..cluster import MAIN, Cluster, kill
 from ..expect import NotPlayed, contains, equal, fails, same_rows, until
+from ..session import Session
 from ..stage import Stage, scenario, vschema_of
 
 NATIVE = "innodb_native_foreign_keys"
@@ -113,6 +114,31 @@ def unsafe_settings_are_overridden_and_reported(stage: Stage) -> None:
     doctor_says(cluster, "ignores its include file's unsafe values of autocommit")
     admin.run("SET GLOBAL time_zone = '+05:00'")
     doctor_says(cluster, f"{alias} differs from its primary in time_zone")
+
+
+@scenario(174, own_cluster=(1, 2))
+def table_caches_grow_with_the_tables_and_an_overflow_is_reported(stage: Stage) -> None:
+    cluster, tables = stage.cluster, [f"t{it}" for it in range(40)]
+    [replica] = cluster.replicas()
+    restart_with(cluster, replica, "table_open_cache = 400")
+    keyspace = stage.keyspace("--sharded", "--shards=16", f"--replica-set={MAIN}")
+    cluster.vtctl("vschema", "apply", "--keyspace", keyspace, "-", stdin=json.dumps(vschema_of(**dict.fromkeys(tables, ("id", "hash")))))
+    stage.application(keyspace).run(*(f"CREATE TABLE {it} (id INT PRIMARY KEY)" for it in tables))
+
+    def overflows(admin: Session, session: Session) -> int:
+        def count() -> int:
+            return int(admin.rows("SHOW GLOBAL STATUS LIKE 'Table_open_cache_overflows'")[0][1])
+
+        before = count()
+        session.run(*(f"SELECT COUNT(*) FROM {it}" for it in tables))
+        return count() - before
+
+    primary, at_primary = stage.admin(), stage.application(keyspace)
+    until("the cache holds all tables in each instance", lambda: primary.value("SELECT @@table_open_cache") >= 4 * 16 * len(tables))
+    equal([overflows(primary, at_primary) for _ in range(2)], [0, 0], "overflows on the primary")
+    admin, at_replica = stage.admin(replica), stage.application(f"{keyspace}@replica")
+    until("the doctor reports the overflow", lambda: overflows(admin, at_replica) and "table-cache-short" in cluster.run_vtctl("doctor").stdout)
+    equal(admin.value("SELECT @@table_open_cache"), 400, "the include file's setting")
 
 
 class Disk:

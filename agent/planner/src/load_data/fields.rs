@@ -24,6 +24,18 @@ impl Format {
         }
     }
 
+    /// Whether no terminator can be mistaken for another, for a quote or for an escape.
+    pub fn is_simple(&self) -> bool {
+        let ends = [&self.field_end[..], &self.line_end].concat();
+        let marks = [self.quote, self.escape];
+        let is_unique = |byte: &u8| {
+            ends.iter().filter(|it| *it == byte).count() == 1 && !marks.contains(&Some(*byte))
+        };
+        self.line_start.is_empty()
+            && ends.iter().all(is_unique)
+            && ends.iter().chain(marks.iter().flatten()).all(u8::is_ascii)
+    }
+
     /// The length of a line skipped by IGNORE n LINES, where quotes are not special. `None` if the line is incomplete.
     pub fn skip_line(&self, bytes: &[u8], is_end: bool) -> Option<usize> {
         let mut at = 0;
@@ -64,7 +76,18 @@ impl Format {
             rest.is_empty() || rest.starts_with(&self.field_end) || rest.starts_with(&self.line_end)
         };
         let is_quoted = self.quote.is_some() && bytes.first().copied() == self.quote;
-        let (mut value, mut at, mut has_null) = (Vec::new(), usize::from(is_quoted), false);
+        let (start, mut has_null) = (usize::from(is_quoted), false);
+        // Most fields have no special byte, and are copied at once.
+        let (field_end, line_end) = (self.field_end[0], self.line_end[0]);
+        let is_special = |it: &u8| {
+            *it == field_end
+                || *it == line_end
+                || Some(*it) == self.escape
+                || Some(*it) == self.quote
+        };
+        let special = bytes[start..].iter().position(is_special);
+        let mut at = special.map_or(bytes.len(), |it| start + it);
+        let mut value = bytes[start..at].to_vec();
         while at < bytes.len() && (is_quoted || !ends(at)) {
             let (byte, next) = (bytes[at], bytes.get(at + 1).copied());
             at += 1;

@@ -186,6 +186,11 @@ pub trait Catalog {
         true
     }
 
+    /// Whether every server can take dates from JSON in this session. MySQL 8.0 cannot with a wide character set.
+    fn receives_dates(&self) -> bool {
+        false
+    }
+
     /// Whether multi-shard queries skip the shards of this replica set.
     fn is_left_out(&self, _set: usize) -> bool {
         false

@@ -1,6 +1,7 @@
 //! The planner's output: SQL for servers, the steps that order it, and the questions that must be answered first.
 
 mod details;
+pub mod encoding;
 pub mod entries;
 pub mod merged;
 pub mod probe;
@@ -68,6 +69,8 @@ pub struct Fetch {
     /// Whether the rows are join keys for the planner, and are not sent to a server.
     pub is_probe: bool,
     columns: Vec<Column>,
+    /// Whether the query selects stored columns as [`encoding::select`] does.
+    is_of_stored: bool,
 }
 
 impl Fetch {
@@ -76,7 +79,16 @@ impl Fetch {
             table: String::from_utf8_lossy(table).into_owned(),
             part,
             is_probe: false,
+            is_of_stored: false,
             columns: columns.iter().copied().cloned().collect(),
+        }
+    }
+
+    /// A fetch whose query selects stored columns as [`encoding::select`] does.
+    pub(crate) fn of_stored(table: &[u8], columns: &[&Column], part: Part) -> Self {
+        Fetch {
+            is_of_stored: true,
+            ..Fetch::new(table, columns, part)
         }
     }
 
@@ -93,7 +105,9 @@ impl Fetch {
 
     /// An empty `Shipment` that collects this fetch's rows.
     pub fn shipment(&self) -> Shipment<'_> {
-        Shipment::new(&self.columns)
+        let mut shipment = Shipment::new(&self.columns);
+        shipment.is_of_stored = self.is_of_stored;
+        shipment
     }
 }
 

@@ -117,6 +117,7 @@ impl Exchange<'_, '_> {
             statement_id,
             executes: request.execution().is_some(),
             uploads: request.uploads,
+            file: request.file.as_deref(),
             deadline,
             origins: request.origins.as_deref().unwrap_or_default(),
             is_late: false,

@@ -1,6 +1,8 @@
 //! Forwards a server's response to the client or another sink, one socket read at a time. Rows are not decoded: they
 //! are only scanned for the end of the response.
 
+mod upload;
+
 use std::io;
 use std::pin::pin;
 use std::rc::Rc;
@@ -15,7 +17,6 @@ use vt_wire::prepared::replace_statement_id;
 use vt_wire::response::{EOF_BYTE, ErrPacket, OK_BYTE, OkPacket};
 use vt_wire::scanner::{Answer, Event, ResponseScanner, Summary};
 use vt_wire::session_track;
-use vt_wire::upload::UploadScanner;
 use vt_wire::{Capabilities, Malformed, ServerStatus};
 
 use super::Worker;
@@ -88,6 +89,8 @@ pub struct Relay<'a, 's> {
     pub executes: bool,
     /// Whether the client sent LOAD DATA LOCAL.
     pub uploads: bool,
+    /// The file for the router's own LOAD DATA LOCAL.
+    pub file: Option<&'a [u8]>,
     /// Whether the statement may commit some work before it fails.
     pub may_commit: bool,
     /// When the statement's time limit expires.
@@ -283,6 +286,12 @@ impl Relay<'_, '_> {
                     changed = take_session_state(self.state, server, &ok, ends_rows);
                 }
                 Some(Event::Prepared(statement)) => *prepared = Some(statement),
+                // No packet of the router's own upload counts as sent to the client.
+                Some(Event::LocalInfile) if self.file.is_some() && start == 0 => {
+                    self.connection.channel.consume(consumed);
+                    let stop = Stop::Upload;
+                    return Ok(Pass { ready: 0, stop });
+                }
                 Some(Event::LocalInfile) => {
                     self.check_upload()?;
                     return Ok(Pass {
@@ -378,63 +387,6 @@ impl Relay<'_, '_> {
     fn outcome_unknown(&self) -> Vec<u8> {
         let replica_set = self.place.replica_set.to_string();
         RouterError::OutcomeUnknown { replica_set }.payload()
-    }
-
-    /// Rejects a server's request for a local file unless the client sent LOAD DATA LOCAL and allows it.
-    fn check_upload(&self) -> Result<(), Malformed> {
-        let is_able = self.state.has_capability(Capabilities::LOCAL_FILES);
-        if self.uploads && is_able {
-            Ok(())
-        } else {
-            Err(Malformed("unexpected request for a LOCAL INFILE file"))
-        }
-    }
-
-    /// Forwards the client's file to the server, and returns the next sequence id. It keeps reading even if the server
-    /// connection is lost, because the client reads nothing until it has sent the whole file.
-    async fn upload(&mut self, sequence: u8) -> Result<u8, Relayed> {
-        let Sink::Client(client) = &mut *self.sink else {
-            return Err(Relayed::Abandoned);
-        };
-        let mut scanner = UploadScanner::new(sequence);
-        let mut is_lost = false;
-        loop {
-            let ready = scanner.feed(client.input_mut());
-            if is_lost {
-                client.consume(ready);
-            } else if ready > 0 {
-                let server = &mut self.connection.channel;
-                tokio::select! {
-                    biased;
-                    result = client.forward(ready, server) => is_lost = result.is_err(),
-                    () = given_up(self.worker, self.place) => is_lost = true,
-                }
-                if is_lost {
-                    client.consume(ready);
-                }
-            }
-            if scanner.is_done() {
-                client.begin_answer();
-                let sequence = scanner.reply_sequence();
-                return if is_lost {
-                    Err(Relayed::Lost {
-                        sent_any: true,
-                        boundary: Some(sequence),
-                    })
-                } else {
-                    Ok(sequence)
-                };
-            }
-            tokio::select! {
-                biased;
-                result = client.fill() => match result {
-                    Ok(1..) => {}
-                    _ => return Err(Relayed::Abandoned),
-                },
-                () = self.connection.channel.closed(), if !is_lost => is_lost = true,
-                () = self.state.process.ended() => return Err(Relayed::Abandoned),
-            }
-        }
     }
 
     /// Reads more of the response, unless a replaced server takes too long or the response is no longer wanted.

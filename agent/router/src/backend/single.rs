@@ -19,7 +19,7 @@ use super::{Failure, Request, Worker};
 use crate::error::RouterError;
 use crate::pool::connection::Connection;
 use crate::pool::place::ServerPlace;
-use crate::spans::{Server, Span};
+use crate::spans::Server;
 use crate::state::{Lease, Role, State};
 
 /// Runs `request` and sends its response to `sink`.
@@ -32,17 +32,15 @@ pub async fn run(
     let mut retries = Retries::default();
     loop {
         let since = request.span.is_some().then(Instant::now);
-        let (lease, started, progress) = match request.begun.take() {
-            Some(begun) => (begun.lease, Some(begun.started.into()), begun.progress),
-            None => {
-                let lease = pin!(acquire(worker, state, request, &mut retries)).await?;
-                (lease, None, Progress::Unsent)
-            }
+        let begun = request.begun.take();
+        let started = begun.as_ref().map(|it| it.started.into());
+        let progress = begun.as_ref().map_or(Progress::Unsent, |it| it.progress);
+        let lease = match begun {
+            Some(begun) => begun.lease,
+            None => pin!(acquire(worker, state, request, &mut retries)).await?,
         };
         let (mut connection, place) = (lease.connection, lease.place);
-        if let (Some(span), Some(since)) = (&mut request.span, since) {
-            note_attempt(span, since, &place, &connection);
-        }
+        note_attempt(request, since, (&place, &connection));
         let mut exchange = Exchange {
             worker,
             place: &place,
@@ -98,8 +96,15 @@ pub async fn run(
     }
 }
 
-/// Adds an attempt to a tracing span: its server, and its wait for a connection.
-fn note_attempt(span: &mut Span, since: Instant, place: &ServerPlace, connection: &Connection) {
+/// Adds an attempt to the request's tracing span, if it has one: its server, and its wait for a connection.
+fn note_attempt(
+    request: &mut Request,
+    since: Option<Instant>,
+    (place, connection): (&ServerPlace, &Connection),
+) {
+    let (Some(span), Some(since)) = (&mut request.span, since) else {
+        return;
+    };
     span.attempts += 1;
     span.waited += since.elapsed();
     span.server = Some(Server {

@@ -160,6 +160,10 @@ impl Catalog for StatementCatalog {
         self.is_inner_query
     }
 
+    fn receives_dates(&self) -> bool {
+        !self.has_wide_charset
+    }
+
     fn has_usual_precision(&self) -> bool {
         self.has_usual_precision
     }

@@ -1,6 +1,7 @@
 //! DDL, SHOW TABLE STATUS and table maintenance in a sharded keyspace: each shard runs the statement for its own
 //! tables.
 
+mod in_shards;
 mod lookups;
 mod tables;
 mod temporary;
@@ -13,8 +14,6 @@ use vt_planner::sharding::Refusal;
 use vt_sql::{Kind, Lexer, Show, Traits};
 use vt_vschema::TableKind;
 use vt_wire::error_code::{ErrorCode, UNKNOWN_ERROR};
-use vt_wire::packet::HEADER_LENGTH;
-use vt_wire::response::ErrPacket;
 use vt_wire::result_set::TextResult;
 
 use self::tables::TableDdl;
@@ -208,7 +207,7 @@ impl DdlRun<'_, '_> {
             _ if ddl.has_rows => self.sum_in_turn().await.map(|it| (it, None)),
             Some(tables) => self.change_tables(tables).await,
             None => self
-                .define_in_turn((0..ddl.statements.len()).collect())
+                .define_in((0..ddl.statements.len()).collect())
                 .await
                 .map(|it| (it.answer, None)),
         };
@@ -225,65 +224,6 @@ impl DdlRun<'_, '_> {
                 renamed(&answer, &ddl.names.renames, false).map_err(RouterError::from)?,
             ),
         })
-    }
-
-    /// Runs the DDL in the shards with these indexes, one after another.
-    async fn define_in_turn(&mut self, order: Vec<usize>) -> Result<Defined, Failure> {
-        let (ddl, mut defined, mut known) = (self.ddl, None, None);
-        let mut count = ddl.statements.len() - order.len();
-        let mut changed = ddl.tables.iter().flat_map(|it| &it.changes.tables);
-        let is_copied = changed.any(|it| ddl.copied.contains(it));
-        let mut affected_rows = 0;
-        for index in order {
-            let (summary, answer) = self.executor.ask(&ddl.statements[index]).await?;
-            match summary.error {
-                Some(code) if ddl.done.contains(&code) => known = known.or(Some(answer)),
-                Some(_) if count == 0 => {
-                    return Ok(Defined {
-                        answer,
-                        changes: None,
-                    });
-                }
-                Some(code) => return Err(partly(&answer, code, count, ddl).into()),
-                None => {
-                    count += 1;
-                    if defined.is_none() || !is_copied {
-                        affected_rows += summary.affected_rows;
-                    }
-                    if defined.is_none() {
-                        let changes = Some(
-                            self.warnings_of(&ddl.statements[index], summary.warnings)
-                                .await?,
-                        );
-                        defined = Some(Defined { answer, changes });
-                    }
-                }
-            }
-        }
-        if let Some(changes) = defined.as_mut().and_then(|it| it.changes.as_mut()) {
-            changes.affected_rows = affected_rows;
-        }
-        Ok(defined.unwrap_or(Defined {
-            answer: known.unwrap_or_default(),
-            changes: None,
-        }))
-    }
-
-    async fn warnings_of(
-        &mut self,
-        statement: &ServerStatement,
-        count: u16,
-    ) -> Result<Changes, Failure> {
-        if count == 0 {
-            return Ok(Changes::default());
-        }
-        let show = ServerStatement {
-            target: statement.target.clone(),
-            sql: b"SHOW WARNINGS".to_vec(),
-        };
-        Ok(Changes::of_warnings(
-            self.executor.result_of(&show).await?.rows,
-        ))
     }
 
     async fn sum_in_turn(&mut self) -> Result<Vec<u8>, Failure> {
@@ -333,24 +273,4 @@ fn copied(home: &Home<'_>) -> Vec<Vec<u8>> {
     references
         .flat_map(|(name, _)| [name.to_vec(), listed(name)])
         .collect()
-}
-
-/// The error for DDL that failed partway: how many shards have applied it, and the server's own error.
-fn partly(answer: &[u8], code: ErrorCode, count: usize, ddl: &Ddl) -> RouterError {
-    let payload = answer.get(HEADER_LENGTH..).unwrap_or_default();
-    let error = ErrPacket::parse(payload);
-    let message = error.as_ref().map_or_else(
-        |_| format!("error {code}"),
-        |error| String::from_utf8_lossy(error.message).into_owned(),
-    );
-    let renamed = ddl.names.renames.apply(message.as_bytes());
-    let message = renamed.map_or(message, |it| String::from_utf8_lossy(&it).into_owned());
-    let all = ddl.statements.len();
-    RouterError::OfServer {
-        code,
-        sql_state: error.map_or(*b"HY000", |error| error.sql_state),
-        message: format!(
-            "{message} (done in {count} of {all} shards; send it again to finish the others)"
-        ),
-    }
 }

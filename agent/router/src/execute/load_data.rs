@@ -1,11 +1,11 @@
-//! LOAD DATA LOCAL into a sharded keyspace: asks the client for the file, and inserts its rows in batches, all in one
+//! LOAD DATA LOCAL into a sharded keyspace: asks the client for the file, and stores its rows in batches, all in one
 //! transaction.
 
 use std::io;
 
 use tokio::time::timeout;
-use vt_interpreter::{Changes, Servers, run_steps};
-use vt_planner::load_data::{Batch, LoadData};
+use vt_interpreter::{Changes, Servers, run_steps, template};
+use vt_planner::load_data::{Batch, LoadData, ShardFile};
 use vt_planner::sharding::{Column, Refusal, StepKind, WriteStep};
 use vt_sql::value::hex;
 use vt_wire::Capabilities;
@@ -14,12 +14,15 @@ use vt_wire::response::LOCAL_INFILE_BYTE;
 
 use super::spelling::check_name_charset;
 use super::{Executor, Reply};
+use crate::analysis::analyse;
 use crate::backend::Failure;
+use crate::backend::internal::without_error;
 use crate::backend::sink::write_within;
 use crate::catalog::StatementCatalog;
 use crate::error::RouterError;
+use crate::observe::metrics::QueryKind;
 
-/// This many bytes of the file become one INSERT.
+/// This many bytes of the file are stored at a time.
 const BATCH_BYTES: usize = 1 << 20;
 /// MySQL's ER_CLIENT_LOCAL_FILES_DISABLED.
 const LOCAL_FILES_DISABLED: u16 = 3948;
@@ -114,7 +117,9 @@ async fn describe_target(
     );
     let charset = executor.query_catalog(&shard, sql).await?.concat().pop();
     let charset = charset.flatten().unwrap_or_default();
-    Ok(load.complete(&columns, &String::from_utf8_lossy(&charset))?)
+    load.complete(&columns, &String::from_utf8_lossy(&charset))?;
+    load.find_key(catalog, &columns);
+    Ok(())
 }
 
 impl Upload {
@@ -147,17 +152,73 @@ impl Upload {
             while !self.is_complete && self.bytes.len() < wanted {
                 self.receive(executor).await?;
             }
-            let mut batch = self.load.batch(&self.bytes, self.is_complete);
-            self.bytes.drain(..batch.length);
-            if batch.rows == 0 {
+            let skipped = self.load.skip_lines(&self.bytes, self.is_complete);
+            self.bytes.drain(..skipped);
+            if let Some((files, rows)) = self.take_shard_files(executor).await? {
+                for file in files {
+                    total.add(self.load_file(executor, &file, rows_before).await?);
+                }
+                rows_before += rows;
                 continue;
             }
-            let step = WriteStep::new(StepKind::Statement(std::mem::take(&mut batch.sql)), true);
+            let batch = self.load.batch(&self.bytes, self.is_complete);
+            self.bytes.drain(..batch.length);
             total.add(warnings(&batch, rows_before));
-            total.add(run_steps(executor, &[step], None).await?);
             rows_before += batch.rows;
+            total.add(insert(executor, batch).await?);
         }
         Ok(total)
+    }
+
+    /// Divides the complete lines among the shards, if they need no planning. Returns their number, too.
+    async fn take_shard_files(
+        &mut self,
+        executor: &mut Executor<'_>,
+    ) -> Result<Option<(Vec<ShardFile>, u64)>, Failure> {
+        let Some(keyed) = self.load.keyed_lines(&self.bytes, self.is_complete) else {
+            return Ok(None);
+        };
+        let analysis = analyse(&keyed.sample, &executor.state.common.lex)?;
+        let Some(mut catalog) = executor.catalog_for(&analysis) else {
+            return Ok(None);
+        };
+        catalog.is_inner_query = true;
+        executor.complete(&mut catalog);
+        let Some(plan) = template(executor, &mut catalog, &keyed.sample).await? else {
+            return Ok(None);
+        };
+        let files = self
+            .load
+            .shard_files((&self.bytes, &keyed), &plan, &catalog);
+        if files.is_some() {
+            self.bytes.drain(..keyed.length);
+        }
+        Ok(files.map(|files| (files, keyed.count())))
+    }
+
+    async fn load_file(
+        &mut self,
+        executor: &mut Executor<'_>,
+        file: &ShardFile,
+        rows_before: u64,
+    ) -> Result<Changes, Failure> {
+        executor.state.check_interrupt()?;
+        let statement = executor.statement_of(file.part.clone())?;
+        let mut request = executor.request_for(&statement)?;
+        request.file = Some(file.bytes[..].into());
+        let answer = executor.run_kept(&mut request, QueryKind::write).await?;
+        if answer.0.error == Some(LOCAL_FILES_DISABLED) {
+            self.load.forget_key();
+            return insert(executor, self.load.batch(&file.bytes, true)).await;
+        }
+        let mut changes = executor
+            .changes_of(statement, without_error(answer)?)
+            .await?;
+        let conditions = changes.conditions.iter_mut();
+        for message in conditions.filter_map(|it| it.last_mut()?.as_mut()) {
+            file.renumber(message, rows_before);
+        }
+        Ok(changes)
     }
 
     /// Receives one packet of the file.
@@ -184,6 +245,14 @@ impl Upload {
             }
         }
     }
+}
+
+async fn insert(executor: &mut Executor<'_>, batch: Batch) -> Result<Changes, Failure> {
+    if batch.rows == 0 {
+        return Ok(Changes::default());
+    }
+    let step = WriteStep::new(StepKind::Statement(batch.sql), true);
+    run_steps(executor, &[step], None).await
 }
 
 /// The warnings that MySQL gives for lines with too few or too many fields.

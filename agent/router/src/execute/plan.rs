@@ -319,6 +319,7 @@ impl Executor<'_> {
         catalog.locks_sources = !self.transaction.is_below_repeatable_read(self.state);
         catalog.has_safe_updates = self.state.has_setting(b"sql_safe_updates", b"ON");
         catalog.has_usual_precision = increment.is_none_or(|it| it == b"4");
+        catalog.has_wide_charset = self.state.has_wide_charset();
         let spacing = |name: &[u8]| self.state.number_setting(name).unwrap_or(1);
         catalog.id_spacing = IdSpacing {
             increment: spacing(b"auto_increment_increment"),

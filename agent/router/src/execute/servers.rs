@@ -27,7 +27,6 @@ use crate::rights::tables::rights_on_any_spelling;
 use crate::state::State;
 use crate::transaction::parallel::fill;
 
-const WIDE_CHARSETS: [&[u8]; 3] = [b"ucs2", b"utf16", b"utf32"];
 /// A short lock timeout: a session's extra connection could wait for an ALTER that waits for the same session.
 const SHORT_LOCK_WAIT: &[u8] = b"SET_VAR(lock_wait_timeout = 1)";
 
@@ -238,21 +237,9 @@ impl Servers for Executor<'_> {
     }
 
     async fn write(&mut self, part: Option<&Part>, sql: Vec<u8>) -> Result<Changes, Failure> {
-        let mut statement = self.statement_at(part, sql)?;
-        let (summary, answer) = self.require(&statement).await?;
-        let mut changes = Changes {
-            affected_rows: summary.affected_rows,
-            last_insert_id: summary.last_insert_id,
-            first_number: None,
-            updated: matched_and_changed(&answer),
-            warnings: summary.warnings,
-            conditions: Vec::new(),
-        };
-        if summary.warnings > 0 {
-            statement.sql = b"SHOW WARNINGS".to_vec();
-            changes.conditions = self.result_of(&statement).await?.rows;
-        }
-        Ok(changes)
+        let statement = self.statement_at(part, sql)?;
+        let answer = self.require(&statement).await?;
+        self.changes_of(statement, answer).await
     }
 
     async fn fetch(
@@ -295,10 +282,7 @@ impl Servers for Executor<'_> {
 
     /// Refuses to transfer dates under a wide connection character set: MySQL 8.0 would store them as 0000-00-00.
     async fn check_receiver(&mut self, part: &Part, fetches: &[Fetch]) -> Result<(), Failure> {
-        let collation = self.state.setting(b"collation_connection");
-        let charset = collation.or(self.state.setting(b"character_set_connection"));
-        let is_wide = |name: &Vec<u8>| WIDE_CHARSETS.iter().any(|it| name.starts_with(it));
-        if !charset.is_some_and(is_wide) {
+        if !self.state.has_wide_charset() {
             return Ok(());
         }
         let Some(column) = fetches.iter().find_map(Fetch::date_column) else {
@@ -347,6 +331,27 @@ impl Servers for Executor<'_> {
 impl Executor<'_> {
     pub fn own_account(&self) -> OwnAccount<'_> {
         OwnAccount::of(self.worker, self.state)
+    }
+
+    /// What a write has done, with its warnings.
+    pub(super) async fn changes_of(
+        &mut self,
+        mut statement: ServerStatement,
+        (summary, answer): (Summary, Vec<u8>),
+    ) -> Result<Changes, Failure> {
+        let mut changes = Changes {
+            affected_rows: summary.affected_rows,
+            last_insert_id: summary.last_insert_id,
+            first_number: None,
+            updated: matched_and_changed(&answer),
+            warnings: summary.warnings,
+            conditions: Vec::new(),
+        };
+        if summary.warnings > 0 {
+            statement.sql = b"SHOW WARNINGS".to_vec();
+            changes.conditions = self.result_of(&statement).await?.rows;
+        }
+        Ok(changes)
     }
 
     pub(super) fn statement_at(

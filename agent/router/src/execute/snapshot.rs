@@ -62,7 +62,7 @@ impl Executor<'_> {
     }
 
     /// Ends a query's snapshot after its last row. Returns whether the router had started the transaction.
-    pub(super) async fn close_snapshot(&mut self) -> bool {
+    pub async fn close_snapshot(&mut self) -> bool {
         if self.transaction.is_implicit() {
             self.state.stop_interrupts();
             Box::pin(self.transaction.end_reading(self.worker, self.state)).await;

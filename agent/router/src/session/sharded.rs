@@ -79,7 +79,9 @@ impl Session {
             Ok(Reply::EndOfRows(diagnostics, sequence)) => {
                 let warnings = diagnostics.warnings;
                 self.context.keep_diagnostics(diagnostics);
-                self.end_rows(warnings, sequence).await
+                let ended = self.end_rows(warnings, sequence).await;
+                self.executor().close_snapshot().await;
+                ended
             }
             Err(failure) => self.answer(Err(failure.into()), sequence).await,
         };

@@ -240,7 +240,7 @@ fn code(failure: &Failure) -> Option<u16> {
 }
 
 /// Runs all futures to completion: one after the other if `in_turn`, or else concurrently.
-pub(super) async fn finish<F: Future<Output = ()>>(mut all: Vec<Pin<Box<F>>>, in_turn: bool) {
+pub async fn finish<F: Future<Output = ()>>(mut all: Vec<Pin<Box<F>>>, in_turn: bool) {
     std::future::poll_fn(|context| {
         let mut waits = false;
         all.retain_mut(|it| {

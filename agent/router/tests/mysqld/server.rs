@@ -52,7 +52,9 @@ impl Mysqld {
     }
 
     async fn start_with(options: &[&str]) -> Self {
-        let server = Self(vt_kit::Mysqld::start(options).await.unwrap());
+        // As under an agent: otherwise an account for localhost would also match 127.0.0.1.
+        let options = [options, &["--skip-name-resolve"]].concat();
+        let server = Self(vt_kit::Mysqld::start(&options).await.unwrap());
         let mut admin = server.admin().await;
         for sql in [
             "SET sql_log_bin = 0",

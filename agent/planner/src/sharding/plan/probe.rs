@@ -1,22 +1,27 @@
 //! Small queries that run before a statement: for the join keys of a table, and for a server's estimate of its rows.
 
-use super::{Fetch, Part};
+use super::{Fetch, Part, encoding};
 use crate::sharding::catalog::column::Column;
 
-/// A query for a table's join keys on each replica set. Each row has a shard number, a sort key, and the columns.
+/// A query for a table's join keys on each replica set. Each row has a shard number, a sort key, the key columns,
+/// and perhaps further columns that the statement needs.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Probe {
     pub fetches: Vec<Fetch>,
     columns: Vec<Column>,
+    further: Vec<Column>,
 }
 
 impl Probe {
     /// The number of fields before the columns in a probe's row: the shard number and the sort key.
     pub(crate) const LEAD: usize = 2;
 
-    pub(crate) fn new(table: &[u8], columns: &[&Column], parts: Vec<Part>) -> Self {
+    /// The further columns of only this many rows are kept, in case the estimate was far too low.
+    const WHOLE_ROWS_MAX: usize = 1_000;
+
+    pub(crate) fn new(table: &[u8], [columns, further]: [&[&Column]; 2], parts: Vec<Part>) -> Self {
         let lead = Column::of_type("", "varbinary", "varbinary(1)");
-        let all = [&[&lead; Self::LEAD][..], columns].concat();
+        let all = [&[&lead; Self::LEAD][..], columns, further].concat();
         Probe {
             fetches: parts
                 .into_iter()
@@ -26,17 +31,34 @@ impl Probe {
                 })
                 .collect(),
             columns: columns.iter().copied().cloned().collect(),
+            further: further.iter().copied().cloned().collect(),
         }
     }
 
-    /// A row with its columns as literals. None: a value has no exact literal.
-    pub fn literals(&self, row: &[Option<Vec<u8>>]) -> Option<Vec<Vec<u8>>> {
+    /// The row with this index, with its keys as literals, and its further columns for a `Shipment`. `None`: a key has
+    /// no exact literal.
+    pub fn literals(&self, row: &[Option<Vec<u8>>], index: usize) -> Option<Vec<Vec<u8>>> {
         let (lead, fields) = row.split_at_checked(Self::LEAD)?;
-        let values = self.columns.iter().zip(fields).map(|(column, field)| {
-            let value = column.form.read(field.as_deref()).ok()?;
-            Some(value.key_literal().into_bytes())
+        let (keys, further) = fields.split_at_checked(self.columns.len())?;
+        let keys = self.columns.iter().zip(keys).map(|(column, field)| {
+            let field = encoding::field(column, field.as_deref());
+            Some(
+                column
+                    .form
+                    .read(field.as_deref())
+                    .ok()?
+                    .key_literal()
+                    .into_bytes(),
+            )
         });
-        lead.iter().cloned().chain(values).collect()
+        let mut all: Vec<_> = lead.iter().cloned().chain(keys).collect::<Option<_>>()?;
+        if index < Self::WHOLE_ROWS_MAX {
+            let further = self.further.iter().zip(further);
+            all.extend(further.map_while(|(column, field)| {
+                Some(encoding::field(column, field.as_deref())?.into_owned())
+            }));
+        }
+        Some(all)
     }
 }
 
@@ -78,10 +100,10 @@ mod tests {
     #[test]
     fn a_zero_date_is_passed_as_a_number() {
         let day = Column::of_type("day", "date", "date");
-        let probe = Probe::new(b"t", &[&day], Vec::new());
+        let probe = Probe::new(b"t", [&[&day], &[]], Vec::new());
         let key = |field: &str| {
             let row = [Some(Vec::new()), Some(Vec::new()), Some(field.into())];
-            String::from_utf8(probe.literals(&row).unwrap().remove(Probe::LEAD)).unwrap()
+            String::from_utf8(probe.literals(&row, 0).unwrap().remove(Probe::LEAD)).unwrap()
         };
         assert_eq!(key("v0000-00-00"), "0");
         assert_eq!(key("v2020-01-02"), "DATE'2020-01-02'");

@@ -1,8 +1,11 @@
 //! Encodes fetched rows as one JSON array, to be sent to another server inside a statement.
 //! `select::transfer` writes the SQL for both ends.
 
+use std::borrow::Cow;
+
 use vt_sql::value::{Document, Form, Inexact, Value, hex};
 
+use super::encoding;
 use crate::sharding::catalog::column::{Column, ColumnKind};
 use crate::sharding::refusal::Refusal;
 
@@ -23,6 +26,9 @@ pub struct Shipment<'a> {
     columns: &'a [Column],
     document: Document,
     rows: usize,
+    /// Whether the rows come from [`encoding::select`].
+    pub(super) is_of_stored: bool,
+    pub(crate) has_zero_dates: bool,
 }
 
 impl<'a> Shipment<'a> {
@@ -33,6 +39,8 @@ impl<'a> Shipment<'a> {
             columns,
             document,
             rows: 0,
+            is_of_stored: false,
+            has_zero_dates: false,
         }
     }
 
@@ -43,6 +51,20 @@ impl<'a> Shipment<'a> {
 
     /// Adds a fetched row to the JSON array. If it has zero dates, a flag for each date column follows its values.
     pub fn add(&mut self, row: &[Option<Vec<u8>>]) -> Result<(), Refusal> {
+        let (columns, fields) = (self.columns, row.iter().map(Option::as_deref));
+        if self.is_of_stored {
+            let both = columns.iter().zip(fields);
+            self.add_tagged(both.map(|(column, field)| encoding::field(column, field)))
+        } else {
+            self.add_tagged(fields.map(|it| it.map(Cow::Borrowed)))
+        }
+    }
+
+    /// Like `add`, for fields as [`Form::read`] expects them.
+    pub(crate) fn add_tagged<'f>(
+        &mut self,
+        row: impl Iterator<Item = Option<Cow<'f, [u8]>>>,
+    ) -> Result<(), Refusal> {
         self.document
             .push(if self.rows == 0 { b"[" } else { b",[" });
         let mut zeros = Vec::new();
@@ -60,6 +82,7 @@ impl<'a> Shipment<'a> {
             self.document.push(b",");
         }
         if zeros.contains(&1) {
+            self.has_zero_dates = true;
             self.document.push(format!("[{zeros:?}]]").as_bytes())
         } else {
             self.document.push(b"null]")

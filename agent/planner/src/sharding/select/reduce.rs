@@ -9,10 +9,11 @@ mod alternatives;
 mod edges;
 mod first_rows;
 mod keys;
+mod probed_rows;
 mod sizes;
 mod subqueries;
 
-use vt_sql::syntax::NodeKind;
+use vt_sql::syntax::{NodeKind, names::TableId};
 
 use self::edges::Edge;
 use self::first_rows::FirstRows;
@@ -80,7 +81,7 @@ pub fn reduce<'a>(
             None
         });
     }
-    let mut reduced = reduce_until_enough(statement, all, &edges, first_rows, &sizes)?;
+    let mut reduced = reduce_until_enough(statement, all, (&edges, &pushed), first_rows, &sizes)?;
     all.swap_with_slice(&mut reduced);
     for index in absorbed {
         all[index].shards.clear();
@@ -121,7 +122,7 @@ pub fn may_reduce(statement: &Statement<'_>, all: &[RoutedTable<'_>]) -> bool {
 fn reduce_until_enough<'a>(
     statement: &Statement<'a>,
     all: &[RoutedTable<'a>],
-    edges: &[Edge<'a>],
+    (edges, pushed): (&[Edge<'a>], &[TableId]),
     mut first_rows: Vec<Option<FirstRows<'a>>>,
     sizes: &[Option<Size>],
 ) -> Result<Vec<RoutedTable<'a>>, Refusal> {
@@ -131,6 +132,7 @@ fn reduce_until_enough<'a>(
             statement,
             all: all.to_vec(),
             edges,
+            pushed,
             limits,
             first_rows: &first_rows,
             sizes: sizes.to_vec(),
@@ -164,6 +166,8 @@ struct Reducer<'s, 'a> {
     statement: &'s Statement<'a>,
     all: Vec<RoutedTable<'a>>,
     edges: &'s [Edge<'a>],
+    /// The tables whose joins run in the shards.
+    pushed: &'s [TableId],
     limits: KeyLimits,
     first_rows: &'s [Option<FirstRows<'a>>],
     /// Each table's estimated size. `None` if it is not known without asking a server.
@@ -315,8 +319,14 @@ impl<'s, 'a> Reducer<'s, 'a> {
         if let Some(first) = self.first_rows[index]
             .as_ref()
             .filter(|it| it.is_enough || !is_small)
-            && let Some((found, is_whole)) =
-                first.probe(statement, table, source_columns(edges.iter().copied()))?
+            && let Some((found, is_whole)) = first.probe(
+                statement,
+                table,
+                [
+                    source_columns(edges.iter().copied()),
+                    self.further(table, first.count as u64),
+                ],
+            )?
         {
             self.uncertain = self
                 .uncertain
@@ -355,18 +365,27 @@ impl<'s, 'a> Reducer<'s, 'a> {
         let primary = primary.unwrap_or_default();
         columns.retain(|it| !primary.contains(it));
         columns.extend(&primary);
-        let found = keys::probe(
-            statement,
-            table,
-            columns,
-            rows_max as usize,
-            primary.is_empty() && rows > FEW_ROWS,
-        )?;
+        let is_distinct = primary.is_empty() && rows > FEW_ROWS;
+        let further = if is_distinct {
+            Vec::new()
+        } else {
+            self.further(table, rows)
+        };
+        let columns = [columns, further];
+        let found = keys::probe(statement, table, columns, rows_max as usize, is_distinct)?;
         match &found {
             Some(found) => found.restrict(statement, &mut self.all[index], &primary),
             None => self.sizes[index] = None,
         }
         Ok(found)
+    }
+
+    /// The columns that a probe of about `rows` rows reads besides the keys.
+    fn further(&self, table: &RoutedTable<'a>, rows: u64) -> Vec<&'a Column> {
+        if self.pushed.contains(&table.id) {
+            return Vec::new();
+        }
+        probed_rows::columns(self.statement, table, rows)
     }
 
     /// Filters the edge's target table by a subquery on its source table. Returns false if that would drop no row.

@@ -34,7 +34,8 @@ impl Target {
         for table in all.iter().filter(|it| !it.is_copied) {
             for shard in &table.shards {
                 let shard = &table.keyspace.shards[*shard];
-                by_set.entry(shard.set).or_insert((0, &shard.schema)).0 += 1;
+                let is_read = table.reduction.known_rows.is_none();
+                by_set.entry(shard.set).or_insert((0, &shard.schema)).0 += usize::from(is_read);
             }
         }
         let most = by_set.iter().rev().max_by_key(|(_, (shards, _))| shards);

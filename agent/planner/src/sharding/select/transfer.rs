@@ -11,6 +11,7 @@ use vt_sql::{
 use super::union_types::collated;
 use crate::sharding::catalog::column::{Column, ColumnKind};
 use crate::sharding::context::Statement;
+use crate::sharding::plan::encoding;
 use crate::sharding::plan::shipment::{NO_ROWS, form};
 
 /// Appended to the query of a fetch, so that the session's `sql_select_limit` does not truncate it.
@@ -23,6 +24,19 @@ const CHARACTER_LENGTH_MAX: usize = 4;
 
 /// The select list that encodes each column for transfer to another server.
 pub fn select_list(statement: &Statement<'_>, columns: &[&Column]) -> Vec<u8> {
+    list_of(statement, columns, |_, form, name| form.select(name))
+}
+
+/// Like `select_list`, for the columns of a table itself, and a [`crate::sharding::plan::Fetch::of_stored`].
+pub fn stored_list(statement: &Statement<'_>, columns: &[&Column]) -> Vec<u8> {
+    list_of(statement, columns, encoding::select)
+}
+
+fn list_of(
+    statement: &Statement<'_>,
+    columns: &[&Column],
+    select: fn(&Column, &Form, &str) -> String,
+) -> Vec<u8> {
     let is_query = statement.kind() == NodeKind::Query;
     let list = columns.iter().map(|column| {
         let form = match form(column) {
@@ -30,13 +44,23 @@ pub fn select_list(statement: &Statement<'_>, columns: &[&Column]) -> Vec<u8> {
             Form::Timestamp if is_query => &Form::DateTime,
             form => form,
         };
-        form.select(&quoted_name(&column.name))
+        select(column, form, &quoted_name(&column.name))
     });
     list.collect::<Vec<_>>().join(", ").into_bytes()
 }
 
 /// A SELECT that reads rows fetched from another server, using JSON_TABLE. Without `fetch`, it returns no rows.
 pub fn arrived(columns: &[&Column], fetch: Option<usize>) -> Text {
+    let mut rows = Text::default();
+    match fetch {
+        Some(fetch) => rows.push_hole(fetch),
+        None => rows.push(NO_ROWS),
+    }
+    from_json(columns, &rows)
+}
+
+/// A SELECT that reads the JSON array of a `Shipment`.
+pub fn from_json(columns: &[&Column], rows: &Text) -> Text {
     let (mut list, mut types, mut zeros) = (Vec::new(), Vec::new(), Vec::new());
     let mut fixed = Vec::new();
     for (at, column) in columns.iter().enumerate() {
@@ -88,10 +112,7 @@ pub fn arrived(columns: &[&Column], fetch: Option<usize>) -> Text {
         ));
     }
     let mut text = Text::from(format!("(SELECT {} FROM JSON_TABLE(", list.join(", ")));
-    match fetch {
-        Some(fetch) => text.push_hole(fetch),
-        None => text.push(NO_ROWS),
-    }
+    text.append(rows);
     text.push(
         format!(
             ", _ascii'$[*]' COLUMNS ({})) AS sent{})",

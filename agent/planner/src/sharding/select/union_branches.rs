@@ -9,7 +9,7 @@ use vt_sql::{
 
 use super::needed_columns::{Needed, needed};
 use super::scan::{Scan, shards_by_set};
-use super::transfer::{ALL_ROWS, arrived, select_list};
+use super::transfer::{ALL_ROWS, arrived, from_json, stored_list};
 use super::union_types;
 use crate::sharding::context::Statement;
 use crate::sharding::plan::{Fetch, Part};
@@ -50,6 +50,20 @@ impl<'s, 'a> UnionBranches<'s, 'a> {
     /// The derived table for replica set `set`, with placeholders for the rows fetched from other sets.
     pub fn derived(&self, set: usize) -> Text {
         let columns = &self.needed.columns;
+        let known = self.table.reduction.known_rows.as_ref();
+        let union = match known.filter(|it| it.columns.iter().eq(columns.iter().map(|it| &it.name)))
+        {
+            Some(known) => from_json(columns, &Text::from(&known.literal[..])),
+            None => self.union(set),
+        };
+        let mut text = union_types::derived(self.statement, &union, columns);
+        text.push(b" AS ");
+        text.push(&alias(self.statement, self.table));
+        text
+    }
+
+    fn union(&self, set: usize) -> Text {
+        let columns = &self.needed.columns;
         let names: Vec<_> = columns
             .iter()
             .map(|it| quoted(it.name.as_bytes()))
@@ -64,20 +78,20 @@ impl<'s, 'a> UnionBranches<'s, 'a> {
         for (set, there) in sets {
             union.unite(&arrived(columns, Some(self.fetch(set, &there))));
         }
-        let mut text = union_types::derived(self.statement, &union, columns);
-        text.push(b" AS ");
-        text.push(&alias(self.statement, self.table));
-        text
+        union
     }
 
     /// Adds a fetch of the rows on another replica set, and returns its index.
     fn fetch(&self, set: usize, there: &[usize]) -> usize {
-        let row = select_list(self.statement, &self.needed.columns);
+        let row = stored_list(self.statement, &self.needed.columns);
         let sql = [&self.branches(&row, there, false)[..], ALL_ROWS].concat();
         let schema = self.table.keyspace.shards[there[0]].schema.clone();
         let part = Part::new(set, schema, sql);
-        self.statement
-            .fetch(Fetch::new(&self.table.name, &self.needed.columns, part))
+        self.statement.fetch(Fetch::of_stored(
+            &self.table.name,
+            &self.needed.columns,
+            part,
+        ))
     }
 }
 

@@ -1,6 +1,7 @@
 //! Conditions that the planner adds to a table, so that its shards return only rows that the statement can need.
 
 use std::collections::BTreeMap;
+use std::rc::Rc;
 
 use vt_sql::{splice::Splices, syntax::NodeId};
 
@@ -21,6 +22,16 @@ pub struct Reduction {
     pub has_long_list: bool,
     /// Whether the result is correct only with these conditions. Otherwise they are just an optimization.
     pub is_required: bool,
+    /// Set if a probe has read all rows of the table that the statement can need.
+    pub known_rows: Option<KnownRows>,
+}
+
+#[derive(Debug, Clone)]
+pub struct KnownRows {
+    /// The names of the columns that were read.
+    pub columns: Vec<String>,
+    /// The rows as a JSON array, like those of a fetch.
+    pub literal: Rc<[u8]>,
 }
 
 impl Reduction {

@@ -106,9 +106,8 @@ impl<'a> DdlRun<'_, 'a> {
             }
         }
         self.change_vschema(&renaming.before).await?;
-        let define = async |executor: &mut Executor<'a>| {
-            DdlRun { executor, ddl }.define_in_turn(order).await
-        };
+        let define =
+            async |executor: &mut Executor<'a>| DdlRun { executor, ddl }.define_in(order).await;
         let Defined {
             answer,
             changes: done,

@@ -34,7 +34,7 @@ pub struct FirstRows<'a> {
     /// The ORDER BY columns, each with a flag for DESC.
     order: Vec<(&'a Column, bool)>,
     /// How many of the table's first rows are read.
-    count: usize,
+    pub count: usize,
     /// Whether two rows of the table can be equal in all ORDER BY columns.
     has_ties: bool,
     /// Each row of the table gives at least one row of the result, so `count` rows are sure to fill the page.
@@ -169,7 +169,7 @@ impl<'a> FirstRows<'a> {
         &self,
         statement: &Statement<'a>,
         table: &RoutedTable<'a>,
-        mut columns: Vec<&'a Column>,
+        [mut columns, further]: [Vec<&'a Column>; 2],
     ) -> Result<Option<(ProbedRows<'a>, bool)>, Refusal> {
         columns.retain(|it| !self.key.contains(it));
         columns.extend(&self.key);
@@ -196,7 +196,7 @@ impl<'a> FirstRows<'a> {
             let probe = question(
                 statement,
                 table,
-                &columns,
+                [&columns, &further],
                 (&hint, &sort_key),
                 (limit.as_bytes(), None),
             );
@@ -204,7 +204,14 @@ impl<'a> FirstRows<'a> {
                 return Ok(None);
             };
             if let Some((rows, is_whole)) = first_of(rows, &merged, per_shard, self.count) {
-                return Ok(Some((ProbedRows { columns, rows }, is_whole)));
+                return Ok(Some((
+                    ProbedRows {
+                        columns,
+                        further,
+                        rows,
+                    },
+                    is_whole,
+                )));
             }
         }
         Ok(None)

@@ -8,10 +8,11 @@ use vt_sql::{
 };
 
 use super::edges::{Edge, is_key};
+use super::probed_rows;
 use crate::sharding::catalog::column::{Column, ColumnKind};
 use crate::sharding::context::Statement;
-use crate::sharding::plan::Part;
 use crate::sharding::plan::probe::Probe;
+use crate::sharding::plan::{Part, encoding};
 use crate::sharding::refusal::Refusal;
 use crate::sharding::route::joins::sharding_key_of;
 use crate::sharding::select::lists::{LONG_LIST, shards_of, skip_index_dives};
@@ -29,6 +30,8 @@ pub type Row = Vec<Vec<u8>>;
 
 pub struct ProbedRows<'a> {
     pub columns: Vec<&'a Column>,
+    /// The columns that were read for the statement itself; see `probed_rows`.
+    pub further: Vec<&'a Column>,
     pub rows: Vec<&'a Row>,
 }
 
@@ -38,17 +41,18 @@ pub fn shard_of(row: &Row) -> usize {
         .fold(0, |all, digit| all * 10 + usize::from(digit & 15))
 }
 
-/// Builds the probe that reads `columns` in each shard. `head` follows SELECT; `limit` ends each shard's query.
+/// Builds the probe that reads key `columns` and `further` ones in each shard. `head` follows SELECT; `limit` ends each shard's query.
 pub fn question<'a>(
     statement: &Statement<'a>,
     table: &RoutedTable<'a>,
-    columns: &[&Column],
+    [columns, further]: [&[&Column]; 2],
     (head, sort_key): (&[u8], &str),
     (limit, rows_max): (&[u8], Option<usize>),
 ) -> Probe {
     let values: Vec<_> = columns
         .iter()
-        .map(|it| it.form.select(&quoted_name(&it.name)))
+        .chain(further)
+        .map(|it| encoding::select(it, &it.form, &quoted_name(&it.name)))
         .collect();
     let (scan, values) = (Scan::of(statement, table), values.join(", "));
     let mut sets = shards_by_set(table);
@@ -78,14 +82,14 @@ pub fn question<'a>(
         }
         part
     });
-    Probe::new(&table.name, columns, parts.collect())
+    Probe::new(&table.name, [columns, further], parts.collect())
 }
 
 /// Reads the columns; `None` if there are over `rows_max` rows. With `expects_many`, the shards use DISTINCT.
 pub fn probe<'a>(
     statement: &Statement<'a>,
     table: &RoutedTable<'a>,
-    columns: Vec<&'a Column>,
+    [columns, further]: [Vec<&'a Column>; 2],
     rows_max: usize,
     expects_many: bool,
 ) -> Result<Option<ProbedRows<'a>>, Refusal> {
@@ -94,7 +98,7 @@ pub fn probe<'a>(
     let probe = question(
         statement,
         table,
-        &columns,
+        [&columns, &further],
         (head.as_bytes(), "x''"),
         (limit.as_bytes(), Some(rows_max + 1)),
     );
@@ -104,6 +108,7 @@ pub fn probe<'a>(
         .filter(|it| it.len() <= rows_max);
     Ok(rows.map(|rows| ProbedRows {
         columns,
+        further,
         rows: rows.iter().collect(),
     }))
 }
@@ -167,6 +172,8 @@ impl<'a> ProbedRows<'a> {
         if table.is_copied {
             return;
         }
+        let start = Probe::LEAD + self.columns.len();
+        table.reduction.known_rows = probed_rows::known(&self.further, &self.rows, start);
         let shards = self.by_shard();
         table.shards.retain(|it| shards.contains_key(it));
         // The added conditions are required unless the query reads a snapshot. If they are optional, a table in one
