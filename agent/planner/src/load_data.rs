@@ -358,23 +358,19 @@ impl LoadData {
             return batch;
         }
         batch.sql = self.head();
-        let mut fields = Vec::new();
-        while let Some(length) = self
-            .format
-            .read_line(&bytes[batch.length..], is_end, &mut fields)
+        let (mut fields, count) = (Vec::new(), self.targets.len());
+        while let Some(line) =
+            (self.format).read_line((&bytes[batch.length..], is_end), count, &mut fields)
         {
-            batch.length += length;
+            batch.length += line.length;
             batch
                 .sql
                 .extend_from_slice(if batch.rows == 0 { b"(" } else { b",(" });
             batch.rows += 1;
             self.put_row(&fields, &mut batch.sql);
-            // A trailing separator after the last field does not count as an extra field.
-            let ends_empty =
-                fields.len() == self.targets.len() + 1 && fields.last() == Some(&Some(Vec::new()));
-            if fields.len() < self.targets.len() {
+            if fields.len() < count {
                 batch.short_rows.push(batch.rows);
-            } else if fields.len() > self.targets.len() && !ends_empty {
+            } else if line.has_surplus {
                 batch.long_rows.push(batch.rows);
             }
         }
@@ -511,6 +507,25 @@ mod tests {
                 first.short_rows.len() + second.short_rows.len() + second.long_rows.len(),
                 2
             );
+        }
+    }
+
+    /// The expected rows are those that MySQL 9.7 stores.
+    #[test]
+    fn surplus_fields_and_the_end_of_the_file_are_read_as_mysql_reads_them() {
+        for (escape, file, expected) in [
+            ("", "1,x\n2,", "('1','x'),('2',DEFAULT)"),
+            ("", "1,x,\"n\n7,z\"\n", "('1','x'),('7','z\"')"),
+            ("\"", "1,x,\"n\"\n2,y\n3,z\n", "('1','x'),('3','z')"),
+            ("\"", "1,\"x \"\"y\"\"\"", "('1','\"x \"y\"\"')"),
+        ] {
+            let clauses =
+                format!("FIELDS TERMINATED BY ',' ENCLOSED BY '\"' ESCAPED BY '{escape}'");
+            let mut load = load(&format!(
+                "LOAD DATA LOCAL INFILE 'f' INTO TABLE t {clauses}"
+            ));
+            let sql = String::from_utf8(load.batch(file.as_bytes(), true).sql).unwrap();
+            assert_eq!(sql.split_once("VALUES ").unwrap().1, expected, "{file}");
         }
     }
 

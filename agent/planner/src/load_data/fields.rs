@@ -13,6 +13,22 @@ pub struct Format {
     pub line_end: Vec<u8>,
 }
 
+/// A line that was read.
+pub struct Line {
+    pub length: usize,
+    /// Whether it has more fields than are loaded. A separator after the last field does not count.
+    pub has_surplus: bool,
+}
+
+impl Line {
+    fn whole(length: usize) -> Self {
+        Line {
+            length,
+            has_surplus: false,
+        }
+    }
+}
+
 impl Format {
     pub fn new(has_escapes: bool) -> Self {
         Format {
@@ -48,8 +64,13 @@ impl Format {
         (is_end && !bytes.is_empty()).then_some(bytes.len())
     }
 
-    /// Reads one line into `fields`, and returns its length. `None` if there is no complete line.
-    pub fn read_line(&self, bytes: &[u8], is_end: bool, fields: &mut Vec<Field>) -> Option<usize> {
+    /// Reads up to `count` fields of one line into `fields`. `None` if there is no complete line.
+    pub fn read_line(
+        &self,
+        (bytes, is_end): (&[u8], bool),
+        count: usize,
+        fields: &mut Vec<Field>,
+    ) -> Option<Line> {
         let start = (0..bytes.len()).find(|it| bytes[*it..].starts_with(&self.line_start))?;
         let mut at = start + self.line_start.len();
         fields.clear();
@@ -63,9 +84,21 @@ impl Format {
                 return None;
             }
             if rest.is_empty() || rest.starts_with(&self.line_end) {
-                return Some((at + self.line_end.len()).min(bytes.len()));
+                return Some(Line::whole((at + self.line_end.len()).min(bytes.len())));
             }
             at += self.field_end.len();
+            let rest = &bytes[at..];
+            // At the end of the file, MySQL finds no field after a separator, not an empty one.
+            if is_end && rest.is_empty() {
+                return Some(Line::whole(at));
+            }
+            // It skips surplus fields without regard to their quotes.
+            if fields.len() == count {
+                return Some(Line {
+                    length: at + self.skip_line(rest, is_end)?,
+                    has_surplus: !rest.starts_with(&self.line_end),
+                });
+            }
         }
     }
 
@@ -98,6 +131,9 @@ impl Format {
                 has_null |= next == b'N';
                 value.push(unescaped(next));
                 at += 1;
+            } else if next.is_none() && Some(byte) == self.escape {
+                // MySQL keeps an escape at the end of the file, even if it is also the closing quote.
+                value.push(byte);
             } else if is_quoted && Some(byte) == self.quote && next != self.quote && ends(at) {
                 return ((!(has_null && value.len() == 1)).then_some(value), at);
             } else {

@@ -74,16 +74,14 @@ impl LoadData {
         is_plain.then_some(KeyField { index, is_integer })
     }
 
-    /// The complete lines at the start of `bytes`. `None` if there are none, or one of them is unusual.
+    /// The complete lines at the start of `bytes`. `None` if there are none, or one of them lacks a plain key.
     pub fn keyed_lines(&self, bytes: &[u8], is_end: bool) -> Option<KeyedLines> {
         let key = self.key.filter(|_| self.lines_to_skip == 0)?;
         let (mut lines, mut fields, mut at) = (Vec::new(), Vec::new(), 0);
-        while let Some(length) = self.format.read_line(&bytes[at..], is_end, &mut fields) {
-            if fields.len() != self.targets.len() {
-                return None;
-            }
-            lines.push((at..at + length, fields[key.index].take()?));
-            at += length;
+        let count = self.targets.len();
+        while let Some(line) = (self.format).read_line((&bytes[at..], is_end), count, &mut fields) {
+            lines.push((at..at + line.length, fields.get_mut(key.index)?.take()?));
+            at += line.length;
         }
         // MySQL takes the bytes after the start of a broken character for a part of it, even a separator.
         if self.charset.as_deref() == Some("utf8mb4") {
@@ -161,15 +159,18 @@ impl KeyedLines {
 }
 
 impl ShardFile {
-    /// Replaces the line number at the end of a server's message by that in the client's file.
+    /// Replaces the line number in a server's message by that in the client's file.
     pub fn renumber(&self, message: &mut Vec<u8>, rows_before: u64) {
         let digits = message.iter().rev().take_while(|it| it.is_ascii_digit());
-        let start = message.len() - digits.count();
-        let index = integer(&message[start..]).and_then(|it| usize::try_from(it - 1).ok());
-        if message[..start].ends_with(b" at row ")
-            && let Some(row) = index.and_then(|it| self.rows.get(it))
-        {
-            message.splice(start.., (rows_before + row).to_string().bytes());
+        let mut place = message.len() - digits.count()..message.len();
+        if let Some(rest) = message.strip_prefix(b"Row ") {
+            place = 4..4 + rest.iter().take_while(|it| it.is_ascii_digit()).count();
+        } else if !message[..place.start].ends_with(b" at row ") {
+            return;
+        }
+        let index = integer(&message[place.clone()]).and_then(|it| usize::try_from(it - 1).ok());
+        if let Some(row) = index.and_then(|it| self.rows.get(it)) {
+            message.splice(place, (rows_before + row).to_string().bytes());
         }
     }
 }
@@ -204,12 +205,11 @@ mod tests {
     }
 
     #[test]
-    fn lines_are_divided_only_if_all_of_them_are_regular_and_have_a_plain_key() {
+    fn lines_are_divided_only_if_all_of_them_have_a_plain_key() {
         let insert = "INSERT IGNORE INTO `t` (`a`,`b`) VALUES (0,12)".to_owned();
         assert_eq!(sample(b"x\t012\n\\N\t3\nz\t99"), Some((insert, 11)));
-        let files: [&[u8]; 7] = [
+        let files: [&[u8]; 6] = [
             b"x\t1\ny\n",
-            b"x\t1\t\n",
             b"x\t\\N\n",
             b"x\t+1\n",
             b"x\t\n",
@@ -231,6 +231,7 @@ mod tests {
         for (message, expected) in [
             ("Data truncated at row 2", "Data truncated at row 108"),
             ("Data truncated at row 3", "Data truncated at row 3"),
+            ("Row 1 was truncated", "Row 103 was truncated"),
             ("Duplicate entry for key 2", "Duplicate entry for key 2"),
         ] {
             let mut message = message.as_bytes().to_vec();
