@@ -154,6 +154,7 @@ impl Session {
     async fn serve_commands(&mut self, known: Rc<KnownStatements>) -> End {
         let mut short_path = ShortPath::new(known);
         loop {
+            short_path.resume(&self.state);
             let handover = poll_fn(|context| short_path.poll(self, context)).await;
             // Boxed, or every idle session would carry the memory for this future.
             if let Err(end) = Box::pin(self.take_over(handover)).await {
@@ -166,6 +167,7 @@ impl Session {
     async fn take_over(&mut self, handover: Handover) -> Result<(), End> {
         let (mut incoming, admitted) = match handover {
             Handover::Ended(end) => return Err(end),
+            Handover::Idle => return Err(self.end_idle().await),
             Handover::Unwritten(rest) => return Ok(self.client.write_rest(&rest).await?),
             Handover::Statement(statement) => {
                 let Statement {

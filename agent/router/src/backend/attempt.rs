@@ -65,8 +65,6 @@ pub struct Exchange<'a, 's> {
     pub connection: &'a mut Connection,
     pub sink: &'a mut Sink<'s>,
     pub state: &'a mut State,
-    /// Check that the connection is alive before sending. A read skips this at first, since it can be retried once.
-    pub must_live: bool,
 }
 
 impl Exchange<'_, '_> {
@@ -81,7 +79,8 @@ impl Exchange<'_, '_> {
         let deadline = self.worker.statement_time_max.map(|time| start() + time);
         let mut prelude = Vec::new();
         let sent = match progress {
-            Progress::Unsent if self.must_live && self.connection.channel.is_disturbed() => {
+            // A server that closes an idle connection sends an error first, which must not be taken for the answer.
+            Progress::Unsent if self.connection.channel.is_disturbed() => {
                 return Attempt::NotRun(Obstacle::Broken);
             }
             Progress::Unsent => {

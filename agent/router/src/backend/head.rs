@@ -81,9 +81,12 @@ impl Head {
     }
 }
 
-/// Fills a column definition that has no schema with the names and flags of `origin`, but keeps its own type.
+/// Fills a column definition that has no schema with the names and flags of `origin`. It keeps its own type, in which
+/// the values are sent. A union may have widened its length, so that is restored if the type is the same.
 fn with_origin(own: &[u8], origin: &[u8]) -> Option<Vec<u8>> {
-    /// The offset of the flags in the fixed-length part after the names.
+    /// The offsets in the fixed-length part after the names.
+    const CHARSET: std::ops::Range<usize> = 1..3;
+    const TYPE: usize = 7;
     const FLAGS: std::ops::Range<usize> = 8..10;
     /// The one flag that changes what a binary value means.
     const UNSIGNED: u8 = 32;
@@ -94,7 +97,8 @@ fn with_origin(own: &[u8], origin: &[u8]) -> Option<Vec<u8>> {
     let mut out = Vec::with_capacity(origin.len());
     names.iter().for_each(|it| put_lenenc_bytes(&mut out, it));
     let (ours, theirs) = (fixed.get(FLAGS)?, flags.get(FLAGS)?);
-    out.extend_from_slice(&fixed[..FLAGS.start]);
+    let is_alike = fixed[CHARSET] == flags[CHARSET] && fixed[TYPE] == flags[TYPE];
+    out.extend_from_slice(&(if is_alike { flags } else { fixed })[..FLAGS.start]);
     out.extend([(theirs[0] & !UNSIGNED) | (ours[0] & UNSIGNED), theirs[1]]);
     out.extend_from_slice(&fixed[FLAGS.end..]);
     Some(out)
@@ -108,4 +112,25 @@ fn fields(definition: &[u8]) -> Option<([&[u8]; 6], &[u8])> {
         *name = reader.lenenc_bytes().ok()?;
     }
     Some((names, reader.rest()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn definition(schema: &str, kind: u8, length: u8) -> Vec<u8> {
+        let mut out = Vec::new();
+        for name in ["def", schema, "t", "t", "c", "c"] {
+            put_lenenc_bytes(&mut out, name.as_bytes());
+        }
+        out.extend([12, 63, 0, length, 0, 0, 0, kind, 0, 0, 0, 0, 0]);
+        out
+    }
+
+    #[test]
+    fn a_column_of_a_union_gets_its_original_length_unless_its_type_has_changed() {
+        let restored = |kind| with_origin(&definition("", kind, 16), &definition("shop", 16, 9));
+        assert_eq!(restored(16), Some(definition("shop", 16, 9)));
+        assert_eq!(restored(8), Some(definition("shop", 8, 16)));
+    }
 }

@@ -27,7 +27,7 @@ pub struct Retries {
     /// The statement must go to the primary: no replica can answer it, or none has the session's writes.
     pub at_primary: bool,
     /// A server crashed, or appeared to, while running the statement.
-    pub was_lost: bool,
+    was_lost: bool,
     /// The statement was abandoned on a server that had been replaced.
     was_given_up: bool,
     /// The server has already reported the prepared statement as unknown once. A second time is an error.

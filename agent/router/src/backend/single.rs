@@ -47,7 +47,6 @@ pub async fn run(
             connection: &mut connection,
             sink,
             state,
-            must_live: !request.is_read_only || retries.was_lost,
         };
         let attempt = pin!(exchange.run(request, started, progress)).await;
         let why = match attempt {

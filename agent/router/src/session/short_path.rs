@@ -13,7 +13,7 @@ use std::pin::Pin;
 use std::rc::Rc;
 use std::sync::atomic::Ordering;
 use std::task::{Context, Poll};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use tokio::time::{Sleep, sleep_until};
 use vt_wire::scanner::Summary;
@@ -29,7 +29,7 @@ use crate::execute::record;
 use crate::net::socket::give_back;
 use crate::observe::metrics::QueryKind;
 use crate::observe::processlist::Kill;
-use crate::state::Lease;
+use crate::state::{Lease, State};
 
 /// Why the short path cannot go on, and with what the full path continues.
 pub(super) enum Handover {
@@ -37,6 +37,8 @@ pub(super) enum Handover {
     Waiting,
     /// As `Waiting`, after a read from the client that failed, found the end or brought much.
     Read(io::Result<usize>),
+    /// The client has sent nothing for its `wait_timeout`.
+    Idle,
     Statement(Box<Statement>),
     /// The statement is over, but the client's socket has not taken all of its answer.
     Unwritten(Vec<u8>),
@@ -65,6 +67,8 @@ pub(super) struct ShortPath {
     scope: Option<Rc<Scope>>,
     running: Option<Running>,
     alarm: Option<Pin<Box<Sleep>>>,
+    /// The `wait_timeout` that the session has set, and the time at which it expires.
+    idle_limit: Option<(Duration, Instant)>,
 }
 
 impl ShortPath {
@@ -74,7 +78,16 @@ impl ShortPath {
             scope: None,
             running: None,
             alarm: None,
+            idle_limit: None,
         }
+    }
+
+    /// Continues after the full path, which may have changed anything about the session.
+    pub(super) fn resume(&mut self, state: &State) {
+        self.scope = None;
+        let seconds = state.number_setting(b"wait_timeout");
+        let limit = seconds.map(Duration::from_secs);
+        self.idle_limit = limit.and_then(|it| Some((it, Instant::now().checked_add(it)?)));
     }
 
     /// Serves the session's statements until one needs the full path.
@@ -84,19 +97,17 @@ impl ShortPath {
         context: &mut Context<'_>,
     ) -> Poll<Handover> {
         session.state.process.wake_at_news(context.waker());
-        let handover = loop {
+        loop {
             let step = match self.running {
                 None => self.begin(session, context),
                 Some(_) => self.finish(session, context),
             };
             match step {
                 Poll::Ready(Ok(())) => {}
-                Poll::Ready(Err(handover)) => break handover,
+                Poll::Ready(Err(handover)) => return Poll::Ready(handover),
                 Poll::Pending => return Poll::Pending,
             }
-        };
-        self.scope = None;
-        Poll::Ready(handover)
+        }
     }
 
     /// Reads the next command, and sends it to its server.
@@ -114,9 +125,15 @@ impl ShortPath {
         }
         let client = &mut session.client.channel;
         if client.input().is_empty() {
-            match std::task::ready!(client.poll_fill(context)) {
-                Ok(1..COUNTED_LENGTH_MIN) => {}
-                read => return Poll::Ready(Err(Handover::Read(read))),
+            match client.poll_fill(context) {
+                Poll::Ready(Ok(1..COUNTED_LENGTH_MIN)) => {}
+                Poll::Ready(read) => return Poll::Ready(Err(Handover::Read(read))),
+                Poll::Pending => match self.idle_limit {
+                    Some((_, end)) if has_passed(&mut self.alarm, end, context) => {
+                        return Poll::Ready(Err(Handover::Idle));
+                    }
+                    _ => return Poll::Pending,
+                },
             }
         }
         let started = Instant::now();
@@ -184,7 +201,10 @@ impl ShortPath {
         let Some((summary, rest)) = relayed else {
             return Poll::Ready(Err(running.hand_over(Progress::Sent)));
         };
-        running.end(session, &summary);
+        let now = running.end(session, &summary);
+        if let Some((limit, end)) = &mut self.idle_limit {
+            *end = now + *limit;
+        }
         Poll::Ready(match rest {
             Ok(None) => Ok(()),
             Ok(Some(rest)) => Err(Handover::Unwritten(rest)),
@@ -204,8 +224,8 @@ impl Running {
         Handover::Statement(Box::new(self.statement))
     }
 
-    /// Does what the full path does after an answer.
-    fn end(self, session: &mut Session, summary: &Summary) {
+    /// Does what the full path does after an answer. Returns the current time.
+    fn end(self, session: &mut Session, summary: &Summary) -> Instant {
         let Statement {
             incoming,
             mut request,
@@ -227,6 +247,7 @@ impl Running {
         give_back(request.wire);
         incoming.finish();
         session.end_command(&Ok(()), now);
+        now
     }
 }
 

@@ -12,6 +12,9 @@ use crate::error::RouterError;
 use crate::observe::processlist::Kill;
 use crate::state::Broken;
 
+/// MySQL's ER_CLIENT_INTERACTION_TIMEOUT.
+const CLIENT_INTERACTION_TIMEOUT: u16 = 4031;
+
 impl Session {
     /// Waits for a complete command. A draining router ends sessions that have nothing open. `None`: the transaction
     /// has expired, and the short path may wait again.
@@ -69,6 +72,15 @@ impl Session {
             0 => Err(End::Quit),
             _ => Ok(()),
         }
+    }
+
+    /// Disconnects the client as MySQL does after `wait_timeout`. No server can, because sessions share connections.
+    pub(super) async fn end_idle(&mut self) -> End {
+        let text =
+            "The client was disconnected because it was idle for longer than its wait_timeout";
+        let error = RouterError::of_server(CLIENT_INTERACTION_TIMEOUT, b"HY000", text);
+        self.client.channel.begin_answer();
+        self.client.refuse(error, 0).await
     }
 
     pub(super) fn transaction_deadline(&self) -> Option<Instant> {

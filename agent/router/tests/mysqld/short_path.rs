@@ -28,6 +28,8 @@ pub async fn check(server: &Mysqld) {
     }
     assert_eq!(served(&full), 0);
     a_client_that_reads_late_gets_every_answer(&short);
+    wait_timeout_ends_only_the_idle_session(&full);
+    wait_timeout_ends_only_the_idle_session(&short);
     only_the_account_for_any_host_is_used_at_the_socket(server).await;
     a_revoked_right_stops_a_known_statement(&short).await;
 }
@@ -154,6 +156,20 @@ fn a_client_that_reads_late_gets_every_answer(router: &TestRouter) {
         );
     }
     writing.join().unwrap();
+}
+
+/// The server closes the pooled connection at the same time, with an error that the next session must not get.
+fn wait_timeout_ends_only_the_idle_session(router: &TestRouter) {
+    let port = router.handle.local_address().port();
+    let [mut idle, mut next] =
+        [(); 2].map(|()| RawClient::login(port, NEW, "caching_sha2_password"));
+    for sql in ["SET wait_timeout = 2", "SELECT 1", "SELECT 2"] {
+        assert_eq!(idle.query(sql).0.error, None);
+    }
+    let (_, error) = idle.read_packet().unwrap();
+    assert_eq!(error[1..3], 4031_u16.to_le_bytes());
+    assert_eq!(idle.read_packet(), None);
+    assert_eq!(next.query("SELECT 1").0.rows, 1);
 }
 
 async fn only_the_account_for_any_host_is_used_at_the_socket(server: &Mysqld) {
