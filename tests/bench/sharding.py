@@ -173,8 +173,9 @@ class Bench:
         def microseconds(tables: int) -> float:
             return 1e6 / self.rate(path, "oltp_point_select", f"--tables={tables}", size, "--db-ps-mode=disable", "--threads=8", seconds=5)
 
-        # The first run opens the tables.
-        microseconds(BUSY_TABLES)
+        # mysqld first has to open each shard's tables in each instance of its cache.
+        for _ in range(4):
+            microseconds(BUSY_TABLES)
         self.pair(
             f"point select, {BUSY_TABLES} tables / 2 tables", "us",
             lambda: microseconds(BUSY_TABLES), lambda: microseconds(2), "1.1", lambda a, b: a <= 1.1 * b,

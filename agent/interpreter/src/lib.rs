@@ -6,6 +6,7 @@
 //! server needs from another. The caller then sends a query's parts and passes their rows on, or gives a write to
 //! [`run_steps`].
 
+mod columns;
 mod details;
 mod prepare;
 mod questions;

@@ -1,14 +1,13 @@
 //! Planning as a loop: the planner asks for columns, keys, sequence numbers or rows, and plans again with each answer.
 
 use vt_planner::sharding::{
-    Answer, Answers, Catalog, Column, Entries, Estimate, Keys, Part, Plan, Probe, Query, Question,
-    Refusal, Route, Skeleton, StepKind, Template, WriteStep, route, shape, variable_values,
-    variables_query,
+    Answer, Answers, Catalog, Entries, Estimate, Keys, Part, Plan, Probe, Query, Question, Refusal,
+    Route, Skeleton, StepKind, Template, WriteStep, route, shape, variable_values, variables_query,
 };
 
-use crate::details;
 use crate::servers::{ERRORS_OF_WAITING, Lookups, Row, Servers};
 use crate::steps::run_steps;
+use crate::{columns, details};
 
 /// The most questions that planning one statement may ask. Most of them are for the columns of its tables.
 const QUESTIONS_MAX: usize = 1_024;
@@ -177,13 +176,7 @@ async fn answer<S: Servers>(
     }
     Ok(match question {
         Question::Columns { keyspace, table } => {
-            servers.resolve_table(scope, (keyspace, table)).await?;
-            let shard = servers.any_shard(scope, keyspace)?;
-            let rows = servers
-                .query_catalog(&shard, Column::query(&shard.schema, table))
-                .await?;
-            let columns = rows.into_iter().filter_map(Column::of_row).collect();
-            servers.add_columns(scope, (keyspace, table), columns);
+            columns::read(servers, scope, keyspace, table).await?;
             None
         }
         Question::Keys { keyspace, table } => {

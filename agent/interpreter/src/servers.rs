@@ -86,6 +86,11 @@ pub trait Servers {
         Ok(())
     }
 
+    /// Other tables whose cached columns have expired, and are worth reading together with those of `table`.
+    fn expired_tables(&self, _scope: &Self::Scope, _table: (&str, &[u8])) -> Vec<Vec<u8>> {
+        Vec::new()
+    }
+
     fn add_columns(&mut self, scope: &mut Self::Scope, table: (&str, &[u8]), columns: Vec<Column>);
 
     fn add_keys(&mut self, scope: &mut Self::Scope, table: (&str, &[u8]), keys: Keys);

@@ -115,6 +115,11 @@ struct Table {
 /// How long a table's metadata is cached.
 const TABLE_TIME_MAX: Duration = Duration::from_secs(5);
 
+/// After the cache has expired, this many tables are read one by one.
+const TABLES_READ_SINGLY: usize = 4;
+/// The limit for the columns of the tables that a statement reads ahead, because it has to wait for them.
+const COLUMNS_READ_TOGETHER_MAX: usize = 400;
+
 /// Whether the keyspace has a vschema or several shards.
 #[must_use]
 pub fn is_sharded(route: &KeyspaceRoute) -> bool {
@@ -366,6 +371,28 @@ impl CatalogCache {
         self.learn_table(catalog, keyspace, table, |known| known.details = details);
     }
 
+    /// The tables after `table` whose columns were used earlier and have expired. They are at most as many as were read
+    /// since then, so that a few busy tables do not cause all others to be read again and again.
+    pub fn expired_tables(&self, keyspace: &str, table: &[u8]) -> Vec<Vec<u8>> {
+        let known = self.known.borrow();
+        let Some(cached) = known.get(keyspace) else {
+            return Vec::new();
+        };
+        let is_read = |it: &Table| it.columns.is_some();
+        let read = cached.tables.values().filter(|it| is_read(it)).count();
+        let (earlier, mut room) = (cached.planned_with.borrow(), COLUMNS_READ_TOGETHER_MAX);
+        let after = earlier.iter().filter(|it| **it.0 > *table);
+        let all = after.chain(earlier.iter().filter(|it| **it.0 < *table));
+        let expired = all.filter(|(name, _)| !cached.tables.get(*name).is_some_and(is_read));
+        let widths = expired.filter_map(|(name, it)| Some((name, it.columns.as_ref()?.len())));
+        let fitting = widths.map_while(|(name, width)| {
+            room = room.checked_sub(width)?;
+            Some(name.clone())
+        });
+        let count = if read < TABLES_READ_SINGLY { 0 } else { read };
+        fitting.take(count).collect()
+    }
+
     /// Drops the cached metadata of a keyspace after a change.
     pub fn forget(&self, keyspace: &str) {
         self.known.borrow_mut().remove(keyspace);
@@ -391,6 +418,9 @@ impl CatalogCache {
                 continue;
             }
             let made = Rc::make_mut(place);
+            if let Some(cached) = known.get(keyspace) {
+                made.add_tables_of(cached);
+            }
             learn.clone()(made.tables.entry(table.to_vec()).or_default());
             if catalog.is_private || made.has_changed(table) {
                 made.templates = Rc::default();
@@ -448,6 +478,18 @@ pub struct StatementCatalog {
 }
 
 impl CachedKeyspace {
+    /// Adds the tables that other sessions have read since this copy was made, if they expire at the same time.
+    fn add_tables_of(&mut self, cached: &Self) {
+        if self.since != cached.since || !Rc::ptr_eq(&self.planned_with, &cached.planned_with) {
+            return;
+        }
+        for (name, table) in &cached.tables {
+            if !self.tables.contains_key(name) {
+                self.tables.insert(name.clone(), table.clone());
+            }
+        }
+    }
+
     /// The cache entries that never expire: those saying that a table outside the vschema has rows only in the first
     /// shard. Only a new vschema could change that, and checking again would query all replica sets.
     fn lasting_tables(&self) -> BTreeMap<Vec<u8>, Table> {

@@ -21,6 +21,7 @@ fn dispatcher(dir: &Path) -> Arc<Dispatcher> {
     fs::write(&path, text).unwrap();
     let config = crate::config::load(&path).unwrap();
     let problems = Problems {
+        table_cache: watch::channel(None).1,
         unresolved_names: watch::channel(Vec::new()).1,
         accounts: None,
         rows: None,

@@ -37,3 +37,38 @@ fn a_plan_from_before_a_move_selects_a_schema_that_its_replica_set_has() {
         assert_eq!(&*cache.home(number, "shop$80_").unwrap().schema, expected);
     }
 }
+
+#[test]
+fn tables_that_two_sessions_read_at_the_same_time_are_both_cached() {
+    let cache = CatalogCache::default();
+    let snapshot = RoutingSnapshot {
+        keyspaces: vec![shop(["a", "a"])],
+        ..RoutingSnapshot::default()
+    };
+    let begin = || cache.for_statement(&snapshot, Some("shop"), &[]);
+    for (mut catalog, table) in [(begin(), b"one"), (begin(), b"two")] {
+        cache.learn_columns(&mut catalog, "shop", table, Vec::new());
+    }
+    let cached = begin().own.unwrap();
+    assert_eq!(Vec::from_iter(cached.tables.keys()), [b"one", b"two"]);
+}
+
+#[test]
+fn expired_tables_are_read_ahead_once_several_others_were_needed() {
+    let cache = CatalogCache::default();
+    let mut snapshot = RoutingSnapshot {
+        keyspaces: vec![shop(["a", "a"])],
+        ..RoutingSnapshot::default()
+    };
+    let learn = |snapshot: &RoutingSnapshot, tables: &[u8]| {
+        let mut catalog = cache.for_statement(snapshot, Some("shop"), &[]);
+        for table in tables.chunks(1) {
+            cache.learn_columns(&mut catalog, "shop", table, Vec::new());
+        }
+        cache.expired_tables("shop", b"i").concat()
+    };
+    assert_eq!(learn(&snapshot, b"abcdefghijk"), b"");
+    snapshot.version.revision = Revision(2);
+    assert_eq!(learn(&snapshot, b"abd"), b"");
+    assert_eq!(learn(&snapshot, b"j"), b"kcef");
+}

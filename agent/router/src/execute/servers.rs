@@ -96,6 +96,17 @@ impl Servers for Executor<'_> {
         Ok(())
     }
 
+    fn expired_tables(
+        &self,
+        catalog: &StatementCatalog,
+        (keyspace, table): (&str, &[u8]),
+    ) -> Vec<Vec<u8>> {
+        if catalog.is_private || hides_columns(self.state) {
+            return Vec::new();
+        }
+        self.worker.catalog.expired_tables(keyspace, table)
+    }
+
     fn add_columns(
         &mut self,
         catalog: &mut StatementCatalog,

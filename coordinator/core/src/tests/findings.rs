@@ -216,7 +216,7 @@ fn one_agent_without_per_user_accounts_makes_all_users_share_one_account() {
 #[test]
 fn each_host_fault_is_reported_as_the_expected_problem() {
     type Fault = fn(&mut HostFacts);
-    let cases: [(Fault, &str); 16] = [
+    let cases: [(Fault, &str); 17] = [
         (|_| {}, ""),
         // The difference is within the time that the leader waited for the host's answer, so it is no clock skew.
         (|it| it.unix_ms = 22_000, ""),

@@ -13,6 +13,17 @@ const GEOMETRIES: [&str; 8] = [
     "geomcollection",
 ];
 
+/// What is read about a column from `information_schema.columns`.
+const FIELDS: [&str; 7] = [
+    "column_name",
+    "data_type",
+    "column_type",
+    "collation_name",
+    "extra",
+    "is_nullable",
+    "column_default",
+];
+
 /// A column of a table, as the server describes it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Column {
@@ -181,18 +192,24 @@ impl Column {
             hex(schema.as_bytes()),
             hex(table)
         );
-        let fields = [
-            "column_name",
-            "data_type",
-            "column_type",
-            "collation_name",
-            "extra",
-            "is_nullable",
-            "column_default",
-            &format!("(SELECT table_type FROM information_schema.tables {filter})"),
-        ];
+        let kind = format!("(SELECT table_type FROM information_schema.tables {filter})");
         let from = format!("information_schema.columns {filter} ORDER BY ordinal_position");
-        catalog_query(&fields, &from)
+        catalog_query(&[&FIELDS[..], &[&kind]].concat(), &from)
+    }
+
+    /// Two queries about several tables. The first returns the names of those that are not views. The second returns
+    /// their columns like [`Self::query`], with the table's name as a further field.
+    pub fn queries(schema: &str, tables: &[Vec<u8>]) -> [String; 2] {
+        let names = Vec::from_iter(tables.iter().map(|it| format!("0x{}", hex(it))));
+        let (schema, names) = (hex(schema.as_bytes()), names.join(", "));
+        let filter = format!("WHERE table_schema = 0x{schema} AND table_name IN ({names})");
+        let base = "_ascii'BASE TABLE'";
+        let stored = format!("information_schema.tables {filter} AND table_type = {base}");
+        let columns = format!("information_schema.columns {filter} ORDER BY ordinal_position");
+        [
+            catalog_query(&["table_name"], &stored),
+            catalog_query(&[&FIELDS[..], &[base, "table_name"]].concat(), &columns),
+        ]
     }
 
     /// Parses a row of SHOW FULL COLUMNS, which also works for temporary tables.
