@@ -8,11 +8,13 @@
 
 mod columns;
 mod details;
+mod kept_answers;
 mod prepare;
 mod questions;
 mod servers;
 mod steps;
 
+pub use kept_answers::KeptAnswer;
 pub use prepare::{prepare, prepare_again};
 pub use questions::{describe, plan, plan_orphan_deletion, template, values_of};
 pub use servers::{Changes, Lookups, Row, Rows, Servers};

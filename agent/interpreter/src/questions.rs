@@ -1,10 +1,11 @@
 //! Planning as a loop: the planner asks for columns, keys, sequence numbers or rows, and plans again with each answer.
 
 use vt_planner::sharding::{
-    Answer, Answers, Catalog, Entries, Estimate, Keys, Part, Plan, Probe, Query, Question, Refusal,
-    Route, Skeleton, StepKind, Template, WriteStep, route, shape, variable_values, variables_query,
+    Answer, Answers, Catalog, Entries, Keys, Plan, Probe, Query, Question, Refusal, Route,
+    Skeleton, StepKind, Template, WriteStep, route, shape, variable_values, variables_query,
 };
 
+use crate::kept_answers::{estimates, result_columns, types};
 use crate::servers::{ERRORS_OF_WAITING, Lookups, Row, Servers};
 use crate::steps::run_steps;
 use crate::{columns, details};
@@ -133,7 +134,7 @@ pub async fn values_of<S: Servers>(
     variables: &[&[u8]],
     bytes_max: usize,
 ) -> Result<Vec<Vec<u8>>, S::Error> {
-    let found = literals(servers, &variables_query(variables), bytes_max).await?;
+    let found = literals(servers, None, &variables_query(variables), bytes_max).await?;
     Ok(variable_values(&found.rows))
 }
 
@@ -188,11 +189,7 @@ async fn answer<S: Servers>(
             servers.add_keys(scope, (keyspace, table), keys);
             None
         }
-        Question::Types(probe) => {
-            let sql = probe.part.text.bytes.clone();
-            let result = servers.query(Some(&probe.part), sql).await?;
-            Some(Answer::Types(probe.types(&result.columns, &result.rows)))
-        }
+        Question::Types(probe) => Some(Answer::Types(types(servers, scope, probe).await?)),
         Question::Details { keyspace, table } => {
             let details = details::read(servers, scope, keyspace, table).await?;
             servers.add_details(scope, (keyspace, table), details);
@@ -207,11 +204,13 @@ async fn answer<S: Servers>(
             Some(Answer::Numbers(first.await?))
         }
         Question::Rows(query) => Some(Answer::Rows(
-            literals(servers, query, bytes_max).await?.rows,
+            literals(servers, Some(scope), query, bytes_max).await?.rows,
         )),
-        Question::Attempt(query) => Some(attempt(servers, query, bytes_max).await?),
-        Question::Uncommitted(query) => Some(uncommitted(servers, query, bytes_max).await?),
-        Question::Lookup(query) => Some(lookup_rows(servers, query, writes, bytes_max).await?),
+        Question::Attempt(query) => Some(attempt(servers, scope, query, bytes_max).await?),
+        Question::Uncommitted(query) => Some(uncommitted(servers, scope, query, bytes_max).await?),
+        Question::Lookup(query) => {
+            Some(lookup_rows(servers, scope, query, writes, bytes_max).await?)
+        }
         Question::LockLookup(statements) => {
             servers.begin().await?;
             let step = |it: &Vec<u8>| WriteStep::new(StepKind::Lookup(it.clone()), false);
@@ -223,12 +222,15 @@ async fn answer<S: Servers>(
             Some(Answer::Nothing)
         }
         Question::Probe(probe) => Some(join_keys(servers, probe).await?),
-        Question::Estimates(part) => Some(estimates(servers, part).await?),
+        Question::Estimates(explain) => {
+            Some(Answer::Estimates(estimates(servers, scope, explain).await?))
+        }
     })
 }
 
 async fn lookup_rows<S: Servers>(
     servers: &mut S,
+    scope: &S::Scope,
     query: &Query,
     writes: bool,
     bytes_max: usize,
@@ -238,17 +240,9 @@ async fn lookup_rows<S: Servers>(
         servers.begin().await?;
     }
     let before = servers.set_lookups(Lookups::Inside);
-    let found = literals(servers, query, bytes_max).await;
+    let found = literals(servers, Some(scope), query, bytes_max).await;
     servers.set_lookups(before);
     Ok(Answer::Rows(found?.rows))
-}
-
-async fn estimates<S: Servers>(servers: &mut S, explain: &Part) -> Result<Answer, S::Error> {
-    let result = servers
-        .query(Some(explain), explain.text.bytes.clone())
-        .await?;
-    let all = result.rows.iter().filter_map(|it| Estimate::of_row(it));
-    Ok(Answer::Estimates(all.collect()))
 }
 
 async fn join_keys<S: Servers>(servers: &mut S, probe: &Probe) -> Result<Answer, S::Error> {
@@ -279,12 +273,13 @@ fn two_texts(row: Row) -> Option<(String, String)> {
 
 async fn uncommitted<S: Servers>(
     servers: &mut S,
+    scope: &S::Scope,
     query: &Query,
     bytes_max: usize,
 ) -> Result<Answer, S::Error> {
     servers.begin().await?;
     let before = servers.set_lookups(Lookups::Uncommitted);
-    let answer = attempt(servers, query, bytes_max).await;
+    let answer = attempt(servers, scope, query, bytes_max).await;
     servers.set_lookups(before);
     answer.or_else(|error| match S::error_code(&error) {
         Some(code) if ERRORS_OF_WAITING.contains(&code) => Ok(Answer::Unusable),
@@ -295,10 +290,11 @@ async fn uncommitted<S: Servers>(
 /// Runs a query that planning can do without. Errors that another plan may avoid are returned as an answer.
 async fn attempt<S: Servers>(
     servers: &mut S,
+    scope: &S::Scope,
     query: &Query,
     bytes_max: usize,
 ) -> Result<Answer, S::Error> {
-    match literals(servers, query, bytes_max / ATTEMPT_DIVISOR).await {
+    match literals(servers, Some(scope), query, bytes_max / ATTEMPT_DIVISOR).await {
         Ok(found) if found.rows.len() > query.rows_max => Ok(Answer::TooLarge),
         Ok(found) if found.has_warnings => Ok(Answer::Unusable),
         Ok(found) => Ok(Answer::Rows(found.rows)),
@@ -313,6 +309,7 @@ async fn attempt<S: Servers>(
 /// Runs a query and returns its values as SQL literals. Fails with error 1104 if they exceed `bytes_max`.
 async fn literals<S: Servers>(
     servers: &mut S,
+    scope: Option<&S::Scope>,
     query: &Query,
     bytes_max: usize,
 ) -> Result<Literals, S::Error> {
@@ -334,7 +331,7 @@ async fn literals<S: Servers>(
         let sql = part.map_or(&query.sql, |it| &it.text.bytes);
         let reading = match query.reading() {
             Some(reading) => reading,
-            None => query.described(&servers.describe(part, query.description(sql)).await?)?,
+            None => query.described(&result_columns(servers, scope, query, (part, sql)).await?)?,
         };
         let mut refusal = None;
         let take = |row: &Row| {

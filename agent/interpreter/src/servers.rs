@@ -6,6 +6,8 @@ use vt_planner::sharding::{
 };
 use vt_sql::{LexOptions, syntax::Modes};
 
+use crate::kept_answers::KeptAnswer;
+
 /// The error codes for a wait that timed out on a separate READ UNCOMMITTED connection: for a metadata lock (1205), or
 /// for a free connection in the pool (9006).
 pub(crate) const ERRORS_OF_WAITING: [u16; 2] = [1205, 9006];
@@ -97,6 +99,13 @@ pub trait Servers {
 
     fn add_details(&mut self, scope: &mut Self::Scope, table: (&str, &[u8]), details: Details);
 
+    /// What `keep_answer` has stored under this key, if the tables' definitions and the session's settings are the same.
+    fn kept_answer(&self, _scope: &Self::Scope, _key: &[u8]) -> Option<KeptAnswer> {
+        None
+    }
+
+    fn keep_answer(&mut self, _scope: &Self::Scope, _key: Vec<u8>, _answer: KeptAnswer) {}
+
     /// Takes `count` consecutive numbers from a sequence, and returns the first.
     async fn next_numbers(&mut self, sequence: &Sequence, count: u64) -> Result<u64, Self::Error>;
 
@@ -145,6 +154,13 @@ pub trait Servers {
 
     /// Runs a write on the server and in the schema of `part`.
     async fn write(&mut self, part: Option<&Part>, sql: Vec<u8>) -> Result<Changes, Self::Error>;
+
+    /// Runs the first of these writes, or several of the first if it can send them together. Stops at the first error.
+    async fn write_some(&mut self, parts: &[&Part]) -> Result<Vec<Changes>, Self::Error> {
+        let first = parts.first().ok_or(Refusal::Confused)?;
+        let changes = self.write(Some(first), first.text.bytes.clone()).await?;
+        Ok(vec![changes])
+    }
 
     /// Runs the queries for rows that other servers need, concurrently if it can. `take` gets each row and query index.
     async fn fetch(

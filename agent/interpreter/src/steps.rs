@@ -7,6 +7,8 @@ use crate::servers::{Changes, ERRORS_OF_WAITING, Lookups, Row, Servers};
 
 /// The most warnings that are kept, like MySQL's `max_error_count`. Further ones are only counted.
 const CONDITIONS_MAX: usize = 1_024;
+/// The most writes in one packet. The router holds all their warnings at once.
+const WRITES_TOGETHER_MAX: usize = 16;
 
 impl Changes {
     /// A result with only warnings. `conditions` are rows of SHOW WARNINGS.
@@ -32,9 +34,7 @@ pub async fn run_steps<S: Servers>(
     new_ids: Option<&NewIds>,
 ) -> Result<Changes, S::Error> {
     let mut total = Changes::default();
-    for step in steps {
-        run_step(servers, step, Counting { weight: 1, new_ids }, &mut total).await?;
-    }
+    run_in_turn(servers, steps, Counting { weight: 1, new_ids }, &mut total).await?;
     Ok(total)
 }
 
@@ -46,29 +46,74 @@ struct Counting<'a> {
     new_ids: Option<&'a NewIds>,
 }
 
+impl Counting<'_> {
+    fn of(self, step: &WriteStep) -> Self {
+        let weight = self.weight * u64::from(step.counts) * (1 + u64::from(step.twice));
+        Counting { weight, ..self }
+    }
+}
+
+/// Runs the steps in order. Writes that follow each other are offered to the servers together.
+async fn run_in_turn<S: Servers>(
+    servers: &mut S,
+    mut steps: &[WriteStep],
+    counting: Counting<'_>,
+    total: &mut Changes,
+) -> Result<(), S::Error> {
+    while let Some(step) = steps.first() {
+        servers.check_interrupt()?;
+        let parts = steps.iter().take(WRITES_TOGETHER_MAX);
+        let parts = Vec::from_iter(parts.map_while(|it| match &it.what {
+            StepKind::Part(part) if !it.inserts_one => Some(part),
+            _ => None,
+        }));
+        if parts.len() < 2 {
+            run_step(servers, step, counting.of(step), total).await?;
+            steps = &steps[1..];
+            continue;
+        }
+        for (part, changes) in parts
+            .iter()
+            .zip(Box::pin(servers.write_some(&parts)).await?)
+        {
+            count_write(servers, (part, changes), counting.of(&steps[0]), total).await?;
+            steps = &steps[1..];
+        }
+    }
+    Ok(())
+}
+
+async fn count_write<S: Servers>(
+    servers: &mut S,
+    (part, changes): (&Part, Changes),
+    counting: Counting<'_>,
+    total: &mut Changes,
+) -> Result<(), S::Error> {
+    if let Some(new) = counting
+        .new_ids
+        .filter(|_| counting.weight == 1 && changes.affected_rows > 0)
+        && total.first_number.is_none_or(|it| it > *new.ids.start())
+    {
+        let first = first_inserted(servers, part, new, &changes).await?;
+        total.first_number = total.first_number.into_iter().chain(first).min();
+    }
+    add(total, changes, counting.weight);
+    Ok(())
+}
+
 async fn run_step<S: Servers>(
     servers: &mut S,
     step: &WriteStep,
-    mut counting: Counting<'_>,
+    counting: Counting<'_>,
     total: &mut Changes,
 ) -> Result<(), S::Error> {
-    servers.check_interrupt()?;
-    counting.weight *= u64::from(step.counts) * (1 + u64::from(step.twice));
     match &step.what {
         StepKind::Part(part) => {
             let changes = servers.write(Some(part), part.text.bytes.clone()).await?;
             if step.inserts_one && changes.affected_rows != 1 {
                 return Err(Refusal::Overtaken.into());
             }
-            if let Some(new) = counting
-                .new_ids
-                .filter(|_| counting.weight == 1 && changes.affected_rows > 0)
-                && total.first_number.is_none_or(|it| it > *new.ids.start())
-            {
-                let first = first_inserted(servers, part, new, &changes).await?;
-                total.first_number = total.first_number.into_iter().chain(first).min();
-            }
-            add(total, changes, counting.weight);
+            count_write(servers, (part, changes), counting, total).await?;
         }
         StepKind::Statement(sql) => Box::pin(run_inner(servers, sql, counting, total)).await?,
         StepKind::Lookup(sql) => Box::pin(run_in_lookups(servers, sql, counting, total)).await?,
@@ -120,9 +165,7 @@ async fn run_inner<S: Servers>(
             counting.weight,
         ),
         route => {
-            for step in &route.into_steps()? {
-                run_step(servers, step, counting, total).await?;
-            }
+            run_in_turn(servers, &route.into_steps()?, counting, total).await?;
         }
     }
     Ok(())

@@ -30,6 +30,7 @@ mod prepare;
 mod refusal;
 mod route;
 mod rules;
+mod scatter_template;
 mod select;
 mod sql;
 mod table;
@@ -50,9 +51,10 @@ pub use limits::{KeyLimits, ROWS_ASKED_MAX, ROWS_WORTH_A_PROBE, SHIPPED_BYTES_MA
 pub use lookup::check::{Fault, LookupCheck, Problem, Side};
 pub use lookup::checked_table::{CheckedRow, CheckedTable};
 pub use passes::variables::{variable_values, variables_query};
+pub use plan::answer_key::answer_key;
 pub use plan::entries::{Entries, Leftovers};
-pub use plan::merged::{Merged, Page};
-pub use plan::probe::{Estimate, Probe};
+pub use plan::merged::{Merged, Page, ShortPage};
+pub use plan::probe::{Estimate, Explain, Probe};
 pub use plan::query::{Query, Reading, ResultColumn};
 pub use plan::shipment::Shipment;
 pub use plan::types::TypeProbe;
@@ -62,6 +64,7 @@ pub use plan::{
 pub use prepare::shape;
 pub use refusal::Refusal;
 pub use rules::Rules;
+pub use scatter_template::ScatterTemplate;
 pub use select::vindex_query::{ShardRange, VindexQuery};
 pub use template::{Skeleton, Template};
 

@@ -14,6 +14,7 @@ pub mod internal;
 mod keyspaces;
 pub mod layout;
 mod moving;
+pub mod neighbours;
 mod not_run;
 pub mod own_account;
 mod preparation;
@@ -180,6 +181,10 @@ pub struct Request {
     pub uploads: bool,
     /// The file for the router's own LOAD DATA LOCAL.
     pub file: Option<Rc<[u8]>>,
+    /// Whether the statement may be sent later, together with the next one.
+    pub may_wait: bool,
+    /// Whether the text has several of the router's statements, which the caller undoes together if one fails.
+    pub is_batch: bool,
     /// Whether this is an `information_schema` query that runs in the keyspace it asks about.
     pub is_detour: bool,
     /// The id in the OK packet was stored explicitly, not generated, so LAST_INSERT_ID() must not change.
@@ -226,6 +231,8 @@ impl Request {
             lock: None,
             uploads: false,
             file: None,
+            may_wait: false,
+            is_batch: false,
             is_detour: false,
             keeps_insert_id: false,
             digest: None,
@@ -317,6 +324,8 @@ impl PreparedUse {
 pub enum Savepoint {
     /// SAVEPOINT and RELEASE SAVEPOINT
     Mark,
+    /// The router's own SAVEPOINT before a statement. Only the servers that the statement reaches need it.
+    BeforeStatement,
     RollBack,
 }
 

@@ -2,6 +2,7 @@
 //! queries no server.
 
 mod for_planner;
+mod kept;
 mod keyspaces;
 mod names;
 mod plans;
@@ -27,9 +28,9 @@ use vt_proto::epoch::Revision;
 use vt_proto::ids::ReplicaSetName;
 use vt_proto::routing::{KeyspaceRoute, RoutingSnapshot, ServingState};
 use vt_proto::user::User;
-use vt_sql::LexOptions;
 use vt_vschema::CompiledKeyspace;
 
+use self::kept::Kept;
 use self::keyspaces::FunctionNames;
 pub use self::keyspaces::Home;
 pub use self::names::Names;
@@ -58,6 +59,8 @@ pub struct CatalogCache {
     pub skeleton: RefCell<Skeleton>,
     /// Counts DDL in sharded keyspaces, through any thread of any router.
     ddl_count: Arc<AtomicU64>,
+    /// The queries whose short pages were incomplete lately, each with how many more runs read whole pages.
+    whole_pages: RefCell<HashMap<Box<[u8]>, u8>>,
     pub rules: rules::Cache,
     pub(super) sequences: Rc<Counters>,
     /// The resolved keyspace of each sequence that a vschema names without one.
@@ -92,8 +95,8 @@ struct CachedKeyspace {
     /// Maps the shards' schema names, which clients must not see, to the keyspace name.
     names: Rc<Names>,
     templates: Rc<Templates>,
-    /// Cached column definitions of queries. They include index flags, so they expire with `tables`.
-    origins: Rc<RefCell<HashMap<Box<[u8]>, Origins>>>,
+    /// What was derived from the tables' definitions, and expires with them.
+    kept: Rc<Kept>,
     /// The stored functions that cannot run in just any shard. The list expires with `tables`.
     unusable_functions: Rc<OnceCell<FunctionNames>>,
 }
@@ -161,6 +164,7 @@ impl CatalogCache {
             locks_sources: true,
             has_safe_updates: false,
             is_inner_query: false,
+            may_shorten_pages: None,
             left_out: Vec::new(),
             chosen: None,
             shipped_bytes_max: SHIPPED_BYTES_MAX,
@@ -208,7 +212,7 @@ impl CatalogCache {
                 revision,
                 tables: found.lasting_tables(),
                 unusable_functions: Rc::default(),
-                origins: Rc::default(),
+                kept: Rc::default(),
                 since: Instant::now(),
                 names: Rc::new(Names::of(snapshot, route)),
                 ..(**found).clone()
@@ -277,7 +281,7 @@ impl CatalogCache {
             tables: BTreeMap::new(),
             planned_with: Rc::default(),
             templates: Rc::default(),
-            origins: Rc::default(),
+            kept: Rc::default(),
             names: Rc::new(Names::of(snapshot, route)),
             targets: targets.into(),
             since: Instant::now(),
@@ -308,25 +312,6 @@ impl CatalogCache {
             replica_set: self.set(set).ok_or(RouterError::NoKeyspace)?,
             schema: home.map_or_else(|| schema.into(), Rc::clone),
         })
-    }
-
-    /// The cached column definitions for statements that differ from `sql` only in literals. Stores `learnt` first.
-    pub fn origins(
-        &self,
-        catalog: &StatementCatalog,
-        sql: &[u8],
-        options: &LexOptions,
-        learnt: Option<&Origins>,
-    ) -> Option<Origins> {
-        let mut all = catalog.only()?.origins.borrow_mut();
-        let mut skeleton = self.skeleton.borrow_mut();
-        if !skeleton.read(sql, options) {
-            return None;
-        }
-        if let Some(learnt) = learnt.filter(|_| all.len() < TEMPLATES_MAX) {
-            all.insert(skeleton.key.clone().into(), Rc::clone(learnt));
-        }
-        all.get(&skeleton.key[..]).cloned()
     }
 
     /// The replica set and schema of a shard.
@@ -424,7 +409,7 @@ impl CatalogCache {
             learn.clone()(made.tables.entry(table.to_vec()).or_default());
             if catalog.is_private || made.has_changed(table) {
                 made.templates = Rc::default();
-                made.origins = Rc::default();
+                made.kept = Rc::default();
                 made.planned_with = Rc::new(RefCell::new(made.tables.clone()));
             }
             if !catalog.is_private {
@@ -457,6 +442,8 @@ pub struct StatementCatalog {
     pub locks_sources: bool,
     pub has_safe_updates: bool,
     pub is_inner_query: bool,
+    /// `None` until that is decided.
+    may_shorten_pages: Option<bool>,
     /// The replica sets that a scatter query skips.
     pub left_out: Vec<usize>,
     /// The shards that the session has selected through its database name.

@@ -3,6 +3,7 @@
 //! It writes to the client only the rows that servers send. Every other response is returned to the session as a
 //! [`Reply`].
 
+mod batch;
 mod commit;
 mod ddl;
 mod describe;
@@ -43,7 +44,7 @@ pub use self::describe::Describer;
 use self::limits::Limits;
 pub use self::limits::has_limits;
 pub use self::locks::ConsistentSnapshot;
-use self::merge::RowSender;
+use self::merge::{RowSender, Sent};
 pub use self::plan::Planned;
 pub use self::record::{record, record_digest};
 use self::requests::unsharded_target;
@@ -370,11 +371,15 @@ impl Executor<'_> {
             _ => return self.reply_to_write(plan, analysis, sequence).await,
         };
         let rows_max = rows_max(parts);
-        if let Some(reply) = sender.send_rows((parts, order), rows_max).await? {
-            return Ok(reply);
+        // Neither kind of plan is made again, so this recurses at most twice.
+        match sender.send_rows((parts, order), rows_max).await? {
+            Sent::Rows(reply) => return Ok(reply),
+            Sent::NeedsWholePages => self
+                .worker
+                .catalog
+                .avoid_short_pages(catalog, sql, self.state),
+            Sent::NeedsOneServer => catalog.is_inner_query = true,
         }
-        // The planner never merges an inner query, so this recurses only once.
-        catalog.is_inner_query = true;
         Box::pin(self.plan_and_run(catalog, (sql, analysis), is_binary, sequence)).await
     }
 }

@@ -315,7 +315,8 @@ impl Pool {
         let now = Instant::now();
         // Do not reuse a connection that gained a default schema (it cannot be unset) or whose rights are outdated.
         let is_fit = connection.schema.is_some() == bucket.key.has_schema
-            && connection.has_rights_of(bucket.key.login.as_ref());
+            && connection.has_rights_of(bucket.key.login.as_ref())
+            && connection.deferred.statements.is_empty();
         if !is_fit || !connection.is_at_boundary() || connection.is_old(self.limits.life, now) {
             return;
         }

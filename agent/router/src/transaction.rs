@@ -161,6 +161,15 @@ impl Transaction {
         level == b"REPEATABLE-READ" && !self.characteristics.is_chosen()
     }
 
+    /// Whether a plain START TRANSACTION may begin a read-only transaction, because the session has asked for that.
+    #[must_use]
+    pub fn may_begin_read_only(&self, own: &State) -> bool {
+        let settings = &own.common.settings;
+        self.characteristics
+            .allow_writes(settings, Some(false))
+            .is_some()
+    }
+
     /// Whether the client's isolation level is below REPEATABLE READ.
     #[must_use]
     pub fn is_below_repeatable_read(&self, own: &State) -> bool {

@@ -9,6 +9,7 @@ pub mod nondeterminism;
 pub mod one_server;
 pub mod report;
 pub mod samples;
+mod scatter_templates;
 pub mod schema;
 pub mod server;
 pub mod shrink;

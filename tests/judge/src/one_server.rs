@@ -15,6 +15,7 @@ use vt_planner::sharding::{
 };
 use vt_sql::{LexOptions, Traits, classify, syntax::Modes};
 
+use crate::scatter_templates;
 use crate::statement_result::{StatementResult, run};
 use crate::world::World;
 
@@ -148,8 +149,18 @@ impl OneServer {
         // The test tables are small, so lower the row counts above which the planner runs preliminary queries.
         self.world.rows_worth_a_probe = [Some(0), Some(1), Some(3), None][sql.len() % 4];
         self.world.key_limits = KEY_LIMITS[sql.len() % KEY_LIMITS.len()];
+        self.world.may_shorten_pages = true;
+        self.plan_and_run(sql).await
+    }
+
+    async fn plan_and_run(&mut self, sql: &[u8]) -> Result<StatementResult, End> {
         self.found_rows = None;
         let mut plan = prepare(self, &mut (), sql, false).await?;
+        match scatter_templates::check(&self.world, sql, &plan) {
+            Ok(true) => drop(self.paths.insert("plans for other values")),
+            Ok(false) => {}
+            Err(message) => return Err(End::Failed(StatementResult::Failed { code: 0, message })),
+        }
         while let Some((part, expected)) = plan.uncertain()? {
             self.paths.insert("first rows that may be too few");
             let outcome = self.send(Some(part), &part.text.bytes).await?;
@@ -176,7 +187,12 @@ impl OneServer {
             }
             Route::Merged(order) => {
                 self.paths.insert("merged streams");
-                self.merge(&order).await
+                if let Some(result) = self.merge(&order).await? {
+                    return Ok(result);
+                }
+                self.paths.insert("short pages, and whole ones");
+                self.world.may_shorten_pages = false;
+                Box::pin(self.plan_and_run(sql)).await
             }
             route => {
                 let changes = run_steps(self, &route.into_steps()?, None).await?;
@@ -196,8 +212,9 @@ impl OneServer {
         Ok(all)
     }
 
-    /// Merges sorted results with the same comparison that a router uses on arriving packets.
-    async fn merge(&mut self, order: &Merged) -> Result<StatementResult, End> {
+    /// Merges sorted results with the same comparison that a router uses on arriving packets. `None` if a short page is
+    /// incomplete.
+    async fn merge(&mut self, order: &Merged) -> Result<Option<StatementResult>, End> {
         let (mut columns, mut rows) = (Vec::new(), Vec::new());
         for part in &order.parts {
             let StatementResult::Rows {
@@ -217,16 +234,22 @@ impl OneServer {
             }
             rows.extend(next);
         }
+        let (offset, end) = order.page.map_or((0, u64::MAX), |it| (it.offset, it.end()));
         if order.has_sort_key() {
             columns.pop();
             rows.sort_by(|one, other| order.compare(key(one), key(other)));
+            if let Some(mut page) = order.short_page() {
+                self.paths.insert("short pages");
+                if !rows.iter().take(end as usize).all(|it| page.add(key(it))) {
+                    return Ok(None);
+                }
+            }
             rows.iter_mut().for_each(|it| drop(it.pop()));
         }
-        let (offset, end) = order.page.map_or((0, u64::MAX), |it| (it.offset, it.end()));
         rows.truncate(end as usize);
         self.found_rows = Some(order.found_rows(rows.len() as u64));
         rows.drain(..rows.len().min(offset as usize));
-        Ok(StatementResult::Rows { columns, rows })
+        Ok(Some(StatementResult::Rows { columns, rows }))
     }
 
     /// Sends SQL to the server. Fails if it names a shard that is not on the replica set of its `part`.

@@ -37,6 +37,7 @@ pub struct World {
     /// Overrides how many rows a sorted page must skip before the planner first asks the shards for bounds.
     pub rows_worth_a_probe: Option<u64>,
     pub is_inner_query: bool,
+    pub may_shorten_pages: bool,
     /// Whether there is a server to ask for views and triggers. If not, none are assumed to exist.
     pub has_server: bool,
 }
@@ -183,6 +184,10 @@ impl Catalog for World {
 
     fn rows_worth_a_probe(&self) -> u64 {
         self.rows_worth_a_probe.unwrap_or(ROWS_WORTH_A_PROBE)
+    }
+
+    fn may_shorten_pages(&self) -> bool {
+        self.may_shorten_pages
     }
 
     fn is_inner_query(&self) -> bool {

@@ -139,6 +139,11 @@ pub trait Catalog {
         ROWS_WORTH_A_PROBE
     }
 
+    /// Whether the caller checks a [`crate::sharding::ShortPage`], and plans the query again if that is incomplete.
+    fn may_shorten_pages(&self) -> bool {
+        false
+    }
+
     /// Whether the planner itself generated the statement. Its rows are then read once, part by part: they cannot be
     /// merged, and [`crate::sharding::Plan::rows_expected`] is not checked.
     fn is_inner_query(&self) -> bool {

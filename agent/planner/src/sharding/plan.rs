@@ -1,5 +1,6 @@
 //! The planner's output: SQL for servers, the steps that order it, and the questions that must be answered first.
 
+pub mod answer_key;
 mod details;
 pub mod encoding;
 pub mod entries;
@@ -291,4 +292,6 @@ pub struct Scatter {
     pub shards: usize,
     /// Advice on how the statement could avoid querying all shards.
     pub advice: Option<String>,
+    /// Whether a condition has chosen the shards of a table, or a table is not in all shards.
+    pub is_narrowed: bool,
 }

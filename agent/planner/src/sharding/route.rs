@@ -38,7 +38,7 @@ pub fn narrow<'a>(statement: &Statement<'a>, all: &mut [RoutedTable<'a>]) -> Res
         it.shards.len() > 1 && !(it.is_narrowed || it.is_copied || gets_rows)
     };
     let mut scatter = statement.questions.scatter.borrow_mut();
-    scatter.get_or_insert_with(|| {
+    let scatter = scatter.get_or_insert_with(|| {
         let read = all
             .iter()
             .filter(|it| !(it.is_copied || is_insert && statement.names.table(it.id).changes));
@@ -46,8 +46,12 @@ pub fn narrow<'a>(statement: &Statement<'a>, all: &mut [RoutedTable<'a>]) -> Res
         Scatter {
             shards: shards.collect::<BTreeSet<_>>().len(),
             advice: all.iter().filter(scatters).find_map(advice),
+            is_narrowed: false,
         }
     });
+    scatter.is_narrowed |= all
+        .iter()
+        .any(|it| it.is_narrowed || !it.is_copied && it.shards.len() < it.keyspace.shards.len());
     match all
         .iter()
         .filter(scatters)

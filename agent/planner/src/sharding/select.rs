@@ -13,6 +13,7 @@ pub mod page_bounds;
 pub mod pushdown;
 pub mod reduce;
 pub mod scan;
+pub mod short_page;
 pub mod target;
 pub mod transfer;
 pub mod union_branches;

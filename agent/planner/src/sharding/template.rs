@@ -81,6 +81,10 @@ impl Skeleton {
         self.has_comment
     }
 
+    pub(super) fn literals(&self) -> &[(Span, TokenKind)] {
+        &self.literals
+    }
+
     /// The byte offset of the text that follows the first `segment` literals.
     fn start(&self, segment: usize) -> usize {
         let before = segment.checked_sub(1).and_then(|it| self.literals.get(it));

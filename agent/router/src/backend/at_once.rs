@@ -51,7 +51,9 @@ pub fn send(
     context: &mut Context<'_>,
 ) -> Progress {
     let connection = &mut *lease.connection;
-    if !connection.outstanding.is_empty() || connection.channel.is_disturbed() {
+    let has_earlier =
+        !(connection.outstanding.is_empty() && connection.deferred.statements.is_empty());
+    if has_earlier || connection.channel.is_disturbed() {
         return Progress::Unsent;
     }
     if let Some(id) = request.execution() {

@@ -67,7 +67,7 @@ pub struct Exchange<'a, 's> {
     pub state: &'a mut State,
 }
 
-impl Exchange<'_, '_> {
+impl<'a, 's> Exchange<'a, 's> {
     /// `started` and `progress` say when the short path began the attempt, and how far it has come.
     pub async fn run(
         &mut self,
@@ -88,6 +88,9 @@ impl Exchange<'_, '_> {
                     Ok(prelude) => prelude,
                     Err(attempt) => return attempt,
                 };
+                if request.is_batch || !self.connection.deferred.statements.is_empty() {
+                    return Box::pin(self.run_with_neighbours(request, &prelude, deadline)).await;
+                }
                 Some(0)
             }
             Progress::SentOnly(length) => Some(length),
@@ -102,18 +105,25 @@ impl Exchange<'_, '_> {
         {
             return Attempt::NotRun(Obstacle::Broken);
         }
-        let statement_id = match request.prepared {
-            Some(PreparedUse::Prepare(id)) => Some(id),
-            _ => None,
-        };
+        let relayed = pin!(self.relay(request, deadline)).await;
+        pin!(self.finish(relayed, request, !prelude.is_empty())).await
+    }
+
+    /// Forwards the response to the request.
+    pub(super) fn relay<'r>(
+        &'r mut self,
+        request: &'r Request,
+        deadline: Option<Instant>,
+    ) -> impl Future<Output = Relayed> + use<'r, 'a, 's> {
         let relay = Relay {
+            is_batch: request.is_batch,
             may_commit: self.may_commit(request),
             worker: self.worker,
             place: self.place,
             connection: &mut *self.connection,
             sink: &mut *self.sink,
             state: &mut *self.state,
-            statement_id,
+            statement_id: prepared_id(request),
             executes: request.execution().is_some(),
             uploads: request.uploads,
             file: request.file.as_deref(),
@@ -123,28 +133,27 @@ impl Exchange<'_, '_> {
             head: Head::of(request.answer),
             names: request.names.as_deref(),
         };
-        let relayed = pin!(relay.run(request.answer)).await;
-        if matches!(
-            relayed,
-            Relayed::Whole { .. } | Relayed::NotRun(_) | Relayed::Switched(_)
-        ) {
+        relay.run(request.answer)
+    }
+
+    pub(super) async fn finish(
+        &mut self,
+        relayed: Relayed,
+        request: &Request,
+        has_long_data: bool,
+    ) -> Attempt {
+        if relayed.is_complete() {
             self.connection.is_busy = false;
             let pool = &self.worker.pool;
             pin!(pool.settle_interrupt(self.connection)).await;
         }
-        self.outcome(relayed, request, statement_id, !prelude.is_empty())
+        self.outcome(relayed, request, has_long_data)
     }
 
-    fn outcome(
-        &mut self,
-        relayed: Relayed,
-        request: &Request,
-        statement_id: Option<u32>,
-        has_long_data: bool,
-    ) -> Attempt {
+    fn outcome(&mut self, relayed: Relayed, request: &Request, has_long_data: bool) -> Attempt {
         match relayed {
             Relayed::Whole { summary, prepared } => {
-                if let (Some(id), Some(prepared)) = (statement_id, prepared) {
+                if let (Some(id), Some(prepared)) = (prepared_id(request), prepared) {
                     self.keep_prepared(id, prepared);
                 }
                 if summary.error.is_some() {
@@ -194,7 +203,7 @@ impl Exchange<'_, '_> {
         }
     }
 
-    async fn send(&mut self, prelude: &[u8], wire: &[u8]) -> io::Result<()> {
+    pub(super) async fn send(&mut self, prelude: &[u8], wire: &[u8]) -> io::Result<()> {
         (self.state.process).use_connection(
             self.state.slot(),
             &self.place.bucket.server,
@@ -326,6 +335,14 @@ impl Exchange<'_, '_> {
             }
             NotRun::ReadOnly => Attempt::NotRun(Obstacle::ReadOnly),
         }
+    }
+}
+
+/// For a PREPARE, the statement id to give the client.
+fn prepared_id(request: &Request) -> Option<u32> {
+    match request.prepared {
+        Some(PreparedUse::Prepare(id)) => Some(id),
+        _ => None,
     }
 }
 

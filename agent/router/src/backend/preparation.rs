@@ -92,6 +92,6 @@ impl Exchange<'_, '_> {
 }
 
 /// The outcome when the client has disconnected or its session is being killed.
-fn abandoned() -> Attempt {
+pub(super) fn abandoned() -> Attempt {
     Attempt::Client(io::ErrorKind::ConnectionReset.into())
 }

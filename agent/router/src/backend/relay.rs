@@ -76,6 +76,17 @@ pub enum Relayed {
     TooLong,
 }
 
+impl Relayed {
+    /// Whether the response was read to its end, so that the connection can be used again.
+    #[must_use]
+    pub fn is_complete(&self) -> bool {
+        matches!(
+            self,
+            Self::Whole { .. } | Self::NotRun(_) | Self::Switched(_)
+        )
+    }
+}
+
 /// Forwards one response.
 pub struct Relay<'a, 's> {
     pub worker: &'a Worker,
@@ -93,6 +104,8 @@ pub struct Relay<'a, 's> {
     pub file: Option<&'a [u8]>,
     /// Whether the statement may commit some work before it fails.
     pub may_commit: bool,
+    /// Whether the response has several results that are buffered, and count as one.
+    pub is_batch: bool,
     /// When the statement's time limit expires.
     pub deadline: Option<Instant>,
     /// Whether the statement was killed for exceeding `deadline`.
@@ -174,7 +187,7 @@ impl Relay<'_, '_> {
                 if let Err(end) = pin!(self.send_on(pass.ready)).await {
                     return end;
                 }
-                sent_any = true;
+                sent_any = !self.is_batch;
             }
             match pass.stop {
                 Stop::Done => {
@@ -271,14 +284,16 @@ impl Relay<'_, '_> {
             let has_event = step.event.is_some();
             let ends_result = matches!(step.event, Some(Event::Ok { .. } | Event::Eof(_)));
             match step.event {
-                Some(Event::Err(error)) => match self.judge(&error, is_first && start == 0) {
-                    Judgement::Pass => {}
-                    Judgement::Replace(payload) => changed = Some(payload),
-                    Judgement::Stop(stop) => {
-                        self.connection.channel.consume(consumed);
-                        return Ok(Pass { ready: 0, stop });
+                Some(Event::Err(error)) => {
+                    match self.judge(&error, self.is_batch || is_first && start == 0) {
+                        Judgement::Pass => {}
+                        Judgement::Replace(payload) => changed = Some(payload),
+                        Judgement::Stop(stop) => {
+                            self.connection.channel.consume(ready + consumed);
+                            return Ok(Pass { ready: 0, stop });
+                        }
                     }
-                },
+                }
                 Some(Event::Ok { ok, ends_rows })
                     if ok.status.contains(ServerStatus::SESSION_STATE_CHANGED) =>
                 {

@@ -15,7 +15,7 @@ use super::attempt::{Attempt, Exchange, Obstacle, Progress};
 use super::retry::{Retries, wait};
 use super::settle::{after_loss, keep_if_whole, settle, survive_loss};
 use super::sink::Sink;
-use super::{Failure, Request, Worker};
+use super::{Failure, Request, Worker, neighbours};
 use crate::error::RouterError;
 use crate::pool::connection::Connection;
 use crate::pool::place::ServerPlace;
@@ -40,6 +40,13 @@ pub async fn run(
             None => pin!(acquire(worker, state, request, &mut retries)).await?,
         };
         let (mut connection, place) = (lease.connection, lease.place);
+        if request.may_wait
+            && let Some(summary) = neighbours::defer(state, &mut connection, request)
+        {
+            let lease = Lease { connection, place };
+            settle(worker, state, lease, request, &summary);
+            return Ok(summary);
+        }
         note_attempt(request, since, (&place, &connection));
         let mut exchange = Exchange {
             worker,
@@ -73,26 +80,44 @@ pub async fn run(
                 keep_if_whole(worker, state, connection, place);
                 return Err(RouterError::UnknownStatement(0).into());
             }
+            Attempt::NotRun(_) | Attempt::Lost { .. } if connection.deferred.begins => {
+                let lease = Lease { connection, place };
+                Box::pin(neighbours::begin_again(worker, state, lease)).await?;
+                continue;
+            }
             Attempt::NotRun(why) => {
                 drop(connection);
                 survive_loss(state, place.replica_set.to_string(), request)?;
                 why
             }
             Attempt::Lost { sent_any, boundary } => {
-                // If the connection is intact, the router itself abandoned it because the server was replaced.
-                let has_ended = connection.channel.is_disturbed();
-                drop(connection);
-                let replica_set = place.replica_set.to_string();
-                after_loss(state, replica_set.clone(), request, sent_any, boundary)?;
-                if retries.was_so_before(has_ended) {
-                    return Err(RouterError::OutcomeUnknown { replica_set }.into());
-                }
+                let lost = (connection, &*place);
+                check_repeat(state, lost, request, (sent_any, boundary), &mut retries)?;
                 Obstacle::Broken
             }
         };
         let next = before_next(worker, state, &place, request, &mut retries, why);
         Box::pin(next).await?;
     }
+}
+
+/// Closes a connection whose response was lost. Fails unless the request may run again.
+fn check_repeat(
+    state: &mut State,
+    (mut connection, place): (Box<Connection>, &ServerPlace),
+    request: &Request,
+    (sent_any, boundary): (bool, Option<u8>),
+    retries: &mut Retries,
+) -> Result<(), Failure> {
+    // If the connection is intact, the router itself abandoned it because the server was replaced.
+    let has_ended = connection.channel.is_disturbed();
+    drop(connection);
+    let replica_set = place.replica_set.to_string();
+    after_loss(state, replica_set.clone(), request, sent_any, boundary)?;
+    if retries.was_so_before(has_ended) {
+        return Err(RouterError::OutcomeUnknown { replica_set }.into());
+    }
+    Ok(())
 }
 
 /// Adds an attempt to the request's tracing span, if it has one: its server, and its wait for a connection.

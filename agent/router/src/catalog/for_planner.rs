@@ -160,6 +160,10 @@ impl Catalog for StatementCatalog {
         self.is_inner_query
     }
 
+    fn may_shorten_pages(&self) -> bool {
+        self.may_shorten_pages == Some(true)
+    }
+
     fn receives_dates(&self) -> bool {
         !self.has_wide_charset
     }

@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use vt_planner::sharding::{Merged, Page, Part};
+use vt_planner::sharding::{Merged, Page, Part, ShortPage};
 use vt_wire::packet::put_packet;
 use vt_wire::reader::put_lenenc;
 use vt_wire::response::read_column_count;
@@ -41,6 +41,17 @@ struct Merge<'a> {
     /// Nothing has gone to the client yet, so the page can still be planned in another way.
     is_held: bool,
     has_zero_date: bool,
+    short_page: Option<ShortPage>,
+    /// The short page may lack rows, or is too large to hold until that is known.
+    needs_whole_pages: bool,
+}
+
+/// What has become of a plan's rows. Unless they were sent, the query must be planned again.
+pub(super) enum Sent {
+    Rows(Reply),
+    NeedsWholePages,
+    /// A sort key has a zero date, so the rows cannot be merged.
+    NeedsOneServer,
 }
 
 /// Sends the client the rows of a plan.
@@ -53,13 +64,12 @@ pub(super) struct RowSender<'e, 'a> {
 }
 
 impl RowSender<'_, '_> {
-    /// Sends the rows of all `parts` to the client: the page in `order`, or else at most `rows_max`. `None`: nothing
-    /// was sent, because a sort key has a zero date, and the query must be planned without merging.
+    /// Sends the rows of all `parts` to the client: the page in `order`, or else at most `rows_max`.
     pub(super) async fn send_rows(
         &mut self,
         (parts, order): (&[Part], Option<&Merged>),
         rows_max: u64,
-    ) -> Result<Option<Reply>, Failure> {
+    ) -> Result<Sent, Failure> {
         let mut prepared = Vec::new();
         let requests = parts.iter().map(|part| {
             let statement = self.executor.statement_of(part.clone())?;
@@ -82,7 +92,7 @@ impl RowSender<'_, '_> {
         requests: Vec<Request>,
         order: Option<&Merged>,
         rows_max: u64,
-    ) -> Result<Option<Reply>, Failure> {
+    ) -> Result<Sent, Failure> {
         let unpaged = Page {
             offset: 0,
             count: rows_max,
@@ -100,8 +110,18 @@ impl RowSender<'_, '_> {
             out: Vec::new(),
             is_held: order.is_some_and(|it| it.page.is_some()),
             has_zero_date: false,
+            short_page: order.and_then(Merged::short_page),
+            needs_whole_pages: false,
         };
-        let process = Arc::clone(&self.executor.state.process);
+        self.send_merged(requests, &mut merge).await
+    }
+
+    async fn send_merged(
+        &mut self,
+        requests: Vec<Request>,
+        merge: &mut Merge<'_>,
+    ) -> Result<Sent, Failure> {
+        let (process, first_sequence) = (Arc::clone(&self.executor.state.process), self.sequence);
         let limit = self.executor.worker.client_write_time_max;
         let executor = &mut *self.executor;
         let read = executor.read_in_parallel(requests, async |mut streams, client| {
@@ -109,6 +129,12 @@ impl RowSender<'_, '_> {
                 fill(&mut streams, client).await?;
                 let taken = merge.take(&mut streams.all);
                 merge.is_held &= merge.out.len() < HELD_BYTES_MAX;
+                if merge.needs_whole_pages || merge.short_page.is_some() && !merge.is_held {
+                    (merge.needs_whole_pages, merge.sequence) = (true, first_sequence);
+                    merge.out.clear();
+                    taken?;
+                    continue;
+                }
                 if merge.is_held && taken.is_ok() && (merge.has_zero_date || !streams.is_over()) {
                     continue;
                 }
@@ -130,13 +156,20 @@ impl RowSender<'_, '_> {
             }
             Err(failure) => return Err(failure),
         };
+        if merge.needs_whole_pages {
+            return Ok(Sent::NeedsWholePages);
+        }
         if merge.is_held && merge.has_zero_date {
-            return Ok(None);
+            return Ok(Sent::NeedsOneServer);
         }
         self.executor.context.warn_of_left_out(&mut diagnostics);
-        diagnostics.found_rows = Some(order.map_or(merge.rows, |it| it.found_rows(merge.rows)));
+        diagnostics.found_rows = Some(
+            merge
+                .order
+                .map_or(merge.rows, |it| it.found_rows(merge.rows)),
+        );
         diagnostics.sent_rows = merge.rows.saturating_sub(merge.page.offset);
-        Ok(Some(Reply::EndOfRows(diagnostics, merge.sequence)))
+        Ok(Sent::Rows(Reply::EndOfRows(diagnostics, merge.sequence)))
     }
 }
 
@@ -173,8 +206,11 @@ impl Merge<'_> {
                 ));
             }
             key(&row).clone_into(&mut self.last_key);
-            self.has_zero_date |=
-                self.rows < self.page.end() && Merged::has_zero_date(&self.last_key);
+            if self.rows < self.page.end() {
+                self.has_zero_date |= Merged::has_zero_date(&self.last_key);
+                let short_page = self.short_page.as_mut();
+                self.needs_whole_pages |= short_page.is_some_and(|it| !it.add(&self.last_key));
+            }
             let row = self.without_key(row)?;
             self.put_row(&row);
         }

@@ -201,7 +201,6 @@ impl Executor<'_> {
         if self.worker.topology.has_rules() && !catalog.is_inner_query {
             Box::pin(self.check_rule_spellings(catalog, sql)).await?;
         }
-        self.worker.metrics.plans_made.inc();
         self.context
             .limit_plan(self.worker, self.shared, self.state, catalog);
         if is_read_only {
@@ -214,7 +213,17 @@ impl Executor<'_> {
         catalog.may_claim_rows = self.state.pins.xa == Xa::None;
         catalog.repeats_upserts = self.context.upsert_repeats > 0;
         catalog.outer_new_ids.clone_from(&self.context.new_ids);
-        let mut plan = prepare(self, catalog, sql, writes).await?;
+        let is_plain = is_read_only
+            && !catalog.is_inner_query
+            && !statement
+                .traits
+                .intersects(Traits::USER_VARIABLES | Traits::STORED_FUNCTION);
+        let mut plan = if is_plain {
+            self.plan_query(catalog, sql).await?
+        } else {
+            self.worker.metrics.plans_made.inc();
+            prepare(self, catalog, sql, writes).await?
+        };
         self.context.may_be_overtaken |= plan.route.may_be_overtaken();
         if let (Some(new), Route::Steps(_)) = (&plan.new_ids, &plan.route) {
             self.context.new_ids = Some(new.clone().into());
@@ -240,6 +249,23 @@ impl Executor<'_> {
             }
             route => route,
         };
+        Ok(plan)
+    }
+
+    /// Plans a client's query that has no side effects, or takes the plan of a similar one.
+    async fn plan_query(
+        &mut self,
+        catalog: &mut StatementCatalog,
+        sql: &[u8],
+    ) -> Result<Plan, Failure> {
+        let cache = &self.worker.catalog;
+        cache.choose_page_length(catalog, sql, self.state);
+        if let Some(plan) = cache.scatter_plan(catalog, sql, self.state) {
+            return Ok(plan);
+        }
+        self.worker.metrics.plans_made.inc();
+        let plan = prepare(self, catalog, sql, false).await?;
+        cache.keep_scatter_plan(catalog, sql, self.state, &plan);
         Ok(plan)
     }
 

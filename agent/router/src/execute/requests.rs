@@ -117,6 +117,19 @@ impl Executor<'_> {
         without_error(self.ask(statement).await?)
     }
 
+    /// Like `require`, for a statement that begins a transaction or sets a savepoint. It goes to the server with the
+    /// next one, so that must follow before the client's statement ends.
+    pub(super) async fn require_with_next(
+        &mut self,
+        statement: &ServerStatement,
+    ) -> Result<(), Failure> {
+        let mut request = self.request_for(statement)?;
+        // Only a server knows the access mode of such a transaction, and other replica sets must join with it.
+        request.may_wait =
+            self.state.is_in_transaction() || !self.transaction.may_begin_read_only(self.state);
+        without_error(self.run_kept(&mut request, QueryKind::write).await?).map(drop)
+    }
+
     /// Runs one of the router's own queries and parses its result.
     pub async fn result_of(&mut self, statement: &ServerStatement) -> Result<TextResult, Failure> {
         self.state.check_interrupt()?;

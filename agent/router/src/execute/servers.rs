@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use vt_interpreter::{Changes, Lookups, Row, Rows, Servers};
+use vt_interpreter::{Changes, KeptAnswer, Lookups, Row, Rows, Servers};
 use vt_planner::sharding::{
     Catalog, Column, Details, Fetch, Keys, Leftovers, NEUTRAL_SCHEMA, Part, Plan, Refusal,
     ResultColumn, Sequence, SequenceKind, Shard,
@@ -143,6 +143,16 @@ impl Servers for Executor<'_> {
             .learn_details(catalog, keyspace, table, details);
     }
 
+    fn kept_answer(&self, catalog: &StatementCatalog, key: &[u8]) -> Option<KeptAnswer> {
+        catalog.kept()?.answer(key, self.state)
+    }
+
+    fn keep_answer(&mut self, catalog: &StatementCatalog, key: Vec<u8>, answer: KeptAnswer) {
+        if let Some(kept) = catalog.kept() {
+            kept.add_answer(key, self.state, answer);
+        }
+    }
+
     async fn next_numbers(&mut self, sequence: &Sequence, count: u64) -> Result<u64, Failure> {
         Box::pin(Sequences::new(self).numbers(sequence, count)).await
     }
@@ -253,6 +263,10 @@ impl Servers for Executor<'_> {
         self.changes_of(statement, answer).await
     }
 
+    async fn write_some(&mut self, parts: &[&Part]) -> Result<Vec<Changes>, Failure> {
+        self.write_batch(parts).await
+    }
+
     async fn fetch(
         &mut self,
         fetches: &[Fetch],
@@ -350,14 +364,7 @@ impl Executor<'_> {
         mut statement: ServerStatement,
         (summary, answer): (Summary, Vec<u8>),
     ) -> Result<Changes, Failure> {
-        let mut changes = Changes {
-            affected_rows: summary.affected_rows,
-            last_insert_id: summary.last_insert_id,
-            first_number: None,
-            updated: matched_and_changed(&answer),
-            warnings: summary.warnings,
-            conditions: Vec::new(),
-        };
+        let mut changes = changes_without_warnings(&summary, &answer);
         if summary.warnings > 0 {
             statement.sql = b"SHOW WARNINGS".to_vec();
             changes.conditions = self.result_of(&statement).await?.rows;
@@ -465,6 +472,18 @@ fn with_hint(sql: Vec<u8>, hint: &[u8]) -> Vec<u8> {
     match rest.trim_ascii_start().strip_prefix(b"/*+") {
         Some(others) => [head, b" /*+ ", hint, b" ", others].concat(),
         None => [head, b" /*+ ", hint, b" */", rest].concat(),
+    }
+}
+
+/// What a write has done. Its warnings are only counted.
+pub(super) fn changes_without_warnings(summary: &Summary, answer: &[u8]) -> Changes {
+    Changes {
+        affected_rows: summary.affected_rows,
+        last_insert_id: summary.last_insert_id,
+        first_number: None,
+        updated: matched_and_changed(answer),
+        warnings: summary.warnings,
+        conditions: Vec::new(),
     }
 }
 

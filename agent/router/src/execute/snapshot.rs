@@ -55,7 +55,7 @@ impl Executor<'_> {
         for sql in isolation.into_iter().chain([begin]) {
             let mut statement = self.here(sql);
             statement.target.clone_from(&target);
-            self.require(&statement).await?;
+            self.require_with_next(&statement).await?;
         }
         self.transaction.set_implicit(true);
         Ok(())

@@ -43,6 +43,8 @@ impl Explainer<'_, '_> {
         self.executor.complete(catalog);
         self.executor.context.only_reads = false;
         catalog.is_explained = true;
+        let cache = &self.executor.worker.catalog;
+        cache.choose_page_length(catalog, sql, self.executor.state);
         let plan = vt_interpreter::plan(self.executor, catalog, sql, false).await;
         self.executor.close_snapshot().await;
         plan

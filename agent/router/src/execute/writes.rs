@@ -121,7 +121,11 @@ impl Executor<'_> {
         if first.is_some() && !self.state.is_bound() {
             begin.target = first.cloned();
         }
-        self.require(&begin).await.map(drop)
+        if self.state.is_autocommit() {
+            self.require_with_next(&begin).await
+        } else {
+            self.require(&begin).await.map(drop)
+        }
     }
 
     /// Ends any transaction that the router started for the statement. Returns whether there was one.
@@ -177,26 +181,31 @@ impl Executor<'_> {
         write: impl AsyncFnOnce(&mut Self) -> Result<Changes, Failure>,
     ) -> Result<Changes, Failure> {
         // This replaces the previous statement's savepoint, so none ever needs to be released.
-        self.own_savepoint("SAVEPOINT", Savepoint::Mark).await?;
+        self.own_savepoint("SAVEPOINT", Savepoint::BeforeStatement)
+            .await?;
         let before = self.transaction.before_statement();
-        let failure = match write(self).await {
-            Ok(changes) => return Ok(changes),
-            Err(failure) => failure,
-        };
-        self.state.stop_interrupts();
-        let is_deadlock =
-            matches!(&failure, Failure::Answer(error) if error.code() == LOCK_DEADLOCK);
-        if !is_deadlock && self.state.is_in_transaction() {
-            let undone = self.own_savepoint("ROLLBACK TO", Savepoint::RollBack).await;
-            self.transaction
-                .after_undo(self.worker, self.state, before, undone.is_ok());
+        let done = write(self).await;
+        if let Err(failure) = &done {
+            self.state.stop_interrupts();
+            let is_deadlock =
+                matches!(failure, Failure::Answer(error) if error.code() == LOCK_DEADLOCK);
+            if !is_deadlock && self.state.is_in_transaction() {
+                let undone = self.own_savepoint("ROLLBACK TO", Savepoint::RollBack).await;
+                self.transaction
+                    .after_undo(self.worker, self.state, before, undone.is_ok());
+            }
         }
-        Err(failure)
+        self.transaction.after_statement(self.state);
+        done
     }
 
     async fn own_savepoint(&mut self, words: &str, what: Savepoint) -> Result<(), Failure> {
         let statement = self.here(format!("{words} {SAVEPOINT}"));
-        self.require(&statement).await?;
+        if what == Savepoint::BeforeStatement {
+            self.require_with_next(&statement).await?;
+        } else {
+            self.require(&statement).await?;
+        }
         let spread =
             self.transaction
                 .spread_savepoint(self.worker, self.state, &statement.sql, what);

@@ -13,7 +13,7 @@ use vt_wire::packet::put_packet;
 use vt_wire::result_set::TextResult;
 use vt_wire::scanner::Answer;
 
-use super::connection::{ConnectError, Connection};
+use super::connection::{ConnectError, Connection, Deferred};
 use super::insert_id::{InsertId, LastInsertId};
 use super::settings::{CLOCK, Settings, default_assignments, put_assignments, track_assignment};
 
@@ -181,13 +181,14 @@ pub async fn reset(connection: &mut Connection, collation: u8) -> Result<(), Ali
     connection.needs_reset = false;
     connection.is_tracked = true;
     connection.settings = Rc::new(Settings::new());
+    connection.deferred = Deferred::default();
     connection.insert_id = InsertId::Known(0);
     connection.owner = None;
     Ok(())
 }
 
 /// Whether the capabilities allow multi-statement queries.
-fn takes_several(capabilities: Capabilities) -> bool {
+pub fn takes_several(capabilities: Capabilities) -> bool {
     capabilities.contains(Capabilities::MULTI_STATEMENTS)
 }
 

@@ -92,6 +92,7 @@ pub struct Connection {
     pub statements: Statements,
     /// Commands without a response (COM_STMT_CLOSE), which are sent before the next command.
     pub outstanding: Vec<u8>,
+    pub deferred: Deferred,
     pub opened: Instant,
     pub last_used: Instant,
     pub slot: Slot,
@@ -100,6 +101,14 @@ pub struct Connection {
     /// The task that is killing its statement over another connection. Nothing may be sent until that finishes, or the
     /// KILL could hit the new command.
     pub killing: Option<JoinHandle<()>>,
+}
+
+/// Statements that the session counts as run, and that are sent with its next one; see `backend::neighbours`.
+#[derive(Debug, Default)]
+pub struct Deferred {
+    pub statements: Vec<Vec<u8>>,
+    /// They begin a transaction, so nothing of it has reached the server yet.
+    pub begins: bool,
 }
 
 /// A connection that has logged in.
@@ -141,6 +150,7 @@ impl Connection {
             is_tracked: false,
             statements: Statements::default(),
             outstanding: Vec::new(),
+            deferred: Deferred::default(),
             opened: Instant::now(),
             last_used: Instant::now(),
             slot,
@@ -167,7 +177,7 @@ impl Connection {
         Ok(own)
     }
 
-    async fn read_own_answer(&mut self, answer: Answer) -> Result<OwnAnswer, ConnectError> {
+    pub async fn read_own_answer(&mut self, answer: Answer) -> Result<OwnAnswer, ConnectError> {
         let mut scanner = ResponseScanner::new(answer, self.capabilities);
         let mut own = OwnAnswer::default();
         loop {

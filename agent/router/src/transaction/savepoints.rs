@@ -5,7 +5,8 @@ use vt_proto::ids::ReplicaSetName;
 use vt_wire::error_code::ErrorCode;
 
 use super::{Transaction, first_name};
-use crate::backend::{Savepoint, Worker, internal, settle};
+use crate::analysis::analyse;
+use crate::backend::{Savepoint, Worker, internal, neighbours, settle};
 use crate::error::RouterError;
 use crate::state::{Broken, State};
 
@@ -25,13 +26,19 @@ impl Transaction {
         sql: &[u8],
         what: Savepoint,
     ) -> Result<(), RouterError> {
+        let analysis = analyse(sql, &own.common.lex)?;
         for mut participant in std::mem::take(&mut self.others) {
             let state = &mut participant.state;
             if !state.is_in_transaction() {
                 settle::release(worker, state);
                 continue;
             }
-            match (internal::run_here(worker, state, sql).await, what) {
+            let mut request = internal::plain_request(sql, state);
+            request.describe(&analysis);
+            request.target = state.lease_target();
+            request.may_wait = what == Savepoint::BeforeStatement;
+            let done = internal::run(worker, state, &mut request).await;
+            match (done.map_err(internal::error_of), what) {
                 // The participant joined after the savepoint, so all its work is rolled back.
                 (Err(error), Savepoint::RollBack) if error.code() == NO_SUCH_SAVEPOINT => {
                     settle::release(worker, state);
@@ -59,6 +66,12 @@ impl Transaction {
     pub fn before_statement(&self) -> BeforeStatement {
         let writer = self.writer.clone();
         BeforeStatement { writer }
+    }
+
+    /// Call when the statement has ended, in whatever way.
+    pub fn after_statement(&mut self, own: &mut State) {
+        let others = self.others.iter_mut().map(|it| &mut it.state);
+        others.chain([own]).for_each(neighbours::forget_savepoint);
     }
 
     /// Call after undoing a failed statement. If the undo failed, rolls back the whole transaction, so that a partly

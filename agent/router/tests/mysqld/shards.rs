@@ -6,6 +6,7 @@ mod large_tables;
 mod lookups;
 mod pages;
 mod planned_writes;
+mod round_trips;
 mod routing;
 mod sizes;
 mod targets;
@@ -168,6 +169,7 @@ async fn a_multi_shard_commit_checks_every_participant_before_committing_any() {
 #[tokio::test]
 async fn shard_targets_routing_rules_and_sequences_work_in_any_keyspace() {
     let mut bed = Testbed::start().await;
+    round_trips::are_saved_without_changing_results(&mut bed).await;
     targets::choose_shards(&mut bed).await;
     targets::do_without_a_database(&mut bed).await;
     routing_rules(&mut bed).await;

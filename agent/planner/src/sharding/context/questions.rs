@@ -5,10 +5,10 @@ use std::cell::{Cell, RefCell};
 use crate::sharding::catalog::column::Column;
 use crate::sharding::catalog::sequence::Sequence;
 use crate::sharding::limits::ROWS_ASKED_MAX;
-use crate::sharding::plan::probe::{Estimate, Probe};
+use crate::sharding::plan::probe::{Estimate, Explain, Probe};
 use crate::sharding::plan::query::Query;
 use crate::sharding::plan::types::TypeProbe;
-use crate::sharding::plan::{Answer, Answers, NewIds, Part, Question, Scatter, WriteStep};
+use crate::sharding::plan::{Answer, Answers, NewIds, Question, Scatter, WriteStep};
 
 use crate::sharding::refusal::Refusal;
 
@@ -148,7 +148,7 @@ impl<'a> QuestionLog<'a> {
         }
     }
 
-    pub fn estimates(&self, explain: Part) -> Result<&'a [Estimate], Refusal> {
+    pub fn estimates(&self, explain: Explain) -> Result<&'a [Estimate], Refusal> {
         match self.ask(Question::Estimates(explain), true)? {
             Answer::Estimates(all) => Ok(all),
             _ => Err(Refusal::Confused),

@@ -6,12 +6,12 @@ use vt_sql::{splice::Splices, syntax::NodeKind};
 use super::pass::{PassOutcome::Unchanged, PassResult, planned};
 use crate::sharding::context::Statement;
 use crate::sharding::plan::Route;
-use crate::sharding::plan::merged::{FoundRows, Merged, Page};
+use crate::sharding::plan::merged::{Form, FoundRows, Merged, Page};
 use crate::sharding::refusal::Refusal;
 use crate::sharding::select::listing::Listing;
 use crate::sharding::select::page_bounds::{self, Bounds};
 use crate::sharding::select::scan::shards_by_set;
-use crate::sharding::select::{concatenate, lists, merge_sort};
+use crate::sharding::select::{concatenate, lists, merge_sort, short_page};
 use crate::sharding::sql::clauses::add_condition;
 use crate::sharding::sql::select_item::value_of;
 use crate::sharding::table::RoutedTable;
@@ -74,7 +74,13 @@ fn merged(listing: &Listing<'_, '_>) -> Result<Option<Merged>, Refusal> {
     if has_several_sets && listing.order.is_none() && !merge_sort::page_dates(listing).is_empty() {
         return Ok(None);
     }
-    let skipped = match page_bounds::find(listing)? {
+    let bounds = page_bounds::find(listing)?;
+    if bounds.is_none()
+        && let Some(merged) = with_short_pages(listing, &keys, splices.clone())?
+    {
+        return Ok(Some(merged));
+    }
+    let skipped = match bounds {
         Some(Bounds { condition, skipped }) => {
             add_condition(
                 listing.statement.tree,
@@ -102,5 +108,32 @@ fn merged(listing: &Listing<'_, '_>) -> Result<Option<Merged>, Refusal> {
         keys,
         page,
         found_rows: FoundRows::Read { skipped },
+        rows_per_shard: None,
+    }))
+}
+
+/// The plan in which each shard sends only about its share of the page. `splices` add the sort key, if there are `keys`.
+fn with_short_pages(
+    listing: &Listing<'_, '_>,
+    keys: &[(Form, bool)],
+    mut splices: Splices,
+) -> Result<Option<Merged>, Refusal> {
+    let (Some(rows), Some((node, page))) = (short_page::rows_per_shard(listing), listing.limit)
+    else {
+        return Ok(None);
+    };
+    let (statement, tree) = (listing.statement, listing.statement.tree);
+    if keys.is_empty() {
+        splices.insert(tree.span(listing.list).end, ", _binary'|' AS `sort key`");
+    }
+    splices.replace(tree.span(node), format!("LIMIT {}", page.end()));
+    let parts = statement.reparse(&splices.apply(statement.sql).bytes, |it| {
+        short_page::parts(it, listing, rows)
+    })?;
+    Ok(parts.map(|parts| Merged {
+        keys: keys.to_vec(),
+        page: Some(page),
+        rows_per_shard: Some(rows),
+        ..Merged::in_turn(parts)
     }))
 }

@@ -1,6 +1,7 @@
 //! A query whose parts the router merges: the order of their rows, and which of them the client gets.
 
 use std::cmp::Ordering;
+use std::collections::BTreeMap;
 
 use super::Part;
 
@@ -16,9 +17,34 @@ pub struct Merged {
     /// The LIMIT that the router applies to the merged rows. It overrides `sql_select_limit`, as any LIMIT does.
     pub page: Option<Page>,
     pub(crate) found_rows: FoundRows,
+    /// Set if each shard sends only this many rows, which may be too few; see [`ShortPage`].
+    pub(crate) rows_per_shard: Option<u64>,
 }
 
-/// Ends the sort key of a row that has a zero date.
+/// Checks a page for which each shard has sent fewer rows than the page has. The page is right unless it contains all
+/// the rows that some shard was allowed to send: that shard may have more that belong in it.
+#[derive(Debug)]
+pub struct ShortPage {
+    rows_per_shard: u64,
+    /// The page's rows so far, by shard.
+    rows: BTreeMap<Vec<u8>, u64>,
+}
+
+impl ShortPage {
+    /// Counts a row up to the end of the page, by its sort key. Returns false if the page may now lack rows.
+    pub fn add(&mut self, key: &[u8]) -> bool {
+        let shard = key.rsplit(|it| *it == SHARD_MARK).next();
+        let shard = shard.unwrap_or_default().to_vec();
+        let rows = self.rows.entry(shard).or_default();
+        *rows += 1;
+        *rows < self.rows_per_shard
+    }
+}
+
+/// In the sort key of a short page, the number of the row's shard comes last, after this.
+pub(crate) const SHARD_MARK: u8 = b'#';
+
+/// Follows the sorted values in the key of a row that has a zero date.
 pub(crate) const ZERO_DATE_MARK: u8 = b'!';
 
 /// The numbers of a LIMIT clause.
@@ -61,18 +87,27 @@ impl Merged {
             keys: Vec::new(),
             page: None,
             found_rows: FoundRows::Read { skipped: 0 },
+            rows_per_shard: None,
         }
     }
 
     /// Whether the row with this sort key has a zero date. A union may have zeroed an invalid stored date, so the query
     /// must be planned again without a merge; that plan refuses such dates.
     pub fn has_zero_date(key: &[u8]) -> bool {
-        key.last() == Some(&ZERO_DATE_MARK)
+        key.contains(&ZERO_DATE_MARK)
     }
 
     /// Whether each row ends with a sort key.
     pub fn has_sort_key(&self) -> bool {
-        !self.keys.is_empty()
+        !self.keys.is_empty() || self.rows_per_shard.is_some()
+    }
+
+    /// The check that the caller must make before it passes on any row, if there is one.
+    pub fn short_page(&self) -> Option<ShortPage> {
+        Some(ShortPage {
+            rows_per_shard: self.rows_per_shard?,
+            rows: BTreeMap::new(),
+        })
     }
 
     /// The value of `FOUND_ROWS()`, given the merged rows up to the end of the page, its offset included.

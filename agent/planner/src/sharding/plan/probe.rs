@@ -62,6 +62,31 @@ impl Probe {
     }
 }
 
+/// An EXPLAIN of a union with one SELECT for each table.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Explain {
+    pub part: Part,
+    /// Whether each SELECT has a WHERE.
+    pub(crate) have_conditions: Vec<bool>,
+}
+
+impl Explain {
+    /// What the estimates of this EXPLAIN say about one with other values in its conditions. `None` if a condition
+    /// matches many rows: another value may match few, and reading the whole table would then be a costly mistake.
+    pub fn for_other_values(&self, estimates: &[Estimate]) -> Option<Vec<Estimate>> {
+        /// The most rows in one shard that count as few.
+        const FEW_ROWS: u64 = 32;
+        let general = estimates.iter().map(|it| {
+            let has_conditions = *self.have_conditions.get(it.select.checked_sub(1)?)?;
+            (!has_conditions || it.examined <= FEW_ROWS).then_some(Estimate {
+                is_guess: has_conditions,
+                ..*it
+            })
+        });
+        general.collect()
+    }
+}
+
 /// The estimate in one row of `EXPLAIN FORMAT=TRADITIONAL`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Estimate {
@@ -72,6 +97,8 @@ pub struct Estimate {
     pub matching: u64,
     /// No index narrows the search, so `examined` is the size of the table.
     pub is_scan: bool,
+    /// The estimate is for other values, so it may be far too low.
+    pub is_guess: bool,
 }
 
 impl Estimate {
@@ -88,6 +115,7 @@ impl Estimate {
             select: number(0)? as usize,
             examined: examined as u64,
             is_scan: matches!(&text(4)?[..], "ALL" | "index"),
+            is_guess: false,
             matching: (examined * number(10).unwrap_or(100.0) / 100.0).ceil() as u64,
         })
     }
@@ -107,6 +135,27 @@ mod tests {
         };
         assert_eq!(key("v0000-00-00"), "0");
         assert_eq!(key("v2020-01-02"), "DATE'2020-01-02'");
+    }
+
+    #[test]
+    fn estimates_hold_for_other_values_only_if_each_condition_matches_few_rows() {
+        let explain = Explain {
+            part: Part::new(0, String::new(), ""),
+            have_conditions: vec![false, true],
+        };
+        let guesses = |rows: [u64; 2]| {
+            let estimates = [1, 2].map(|select| Estimate {
+                select,
+                examined: rows[select - 1],
+                matching: 1,
+                is_scan: false,
+                is_guess: false,
+            });
+            let general = explain.for_other_values(&estimates)?;
+            Some(Vec::from_iter(general.iter().map(|it| it.is_guess)))
+        };
+        assert_eq!(guesses([9_000, 3]), Some(vec![false, true]));
+        assert_eq!(guesses([3, 9_000]), None);
     }
 
     #[test]

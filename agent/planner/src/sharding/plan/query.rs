@@ -151,6 +151,19 @@ impl Query {
         }
     }
 
+    /// Whether these column definitions give the right encodings for any plan of the query. Others may not: a union of
+    /// shards turns an ENUM into a string, for one.
+    pub fn is_always_described_by(&self, columns: &[ResultColumn]) -> bool {
+        self.items.iter().zip(columns).all(|pair| match pair {
+            (Item::Stored(..), _) => true,
+            (Item::Computed(_), source) if matches!(source.kind, 0..=5 | 8 | 9 | 246) => true,
+            (Item::Computed(target), source) => {
+                matches!(source.kind, 252 | 253)
+                    && target.as_ref().is_some_and(|it| it.kind.is_string())
+            }
+        })
+    }
+
     /// How to read the query's columns, given the column definitions from [`Query::description`].
     pub fn described(&self, columns: &[ResultColumn]) -> Result<Reading<'_>, Refusal> {
         if columns.len() != self.items.len() {

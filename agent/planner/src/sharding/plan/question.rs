@@ -1,7 +1,6 @@
 //! The questions that the planner asks before it can finish a plan, and the caller's answers to them.
 
-use super::Part;
-use super::probe::{Estimate, Probe};
+use super::probe::{Estimate, Explain, Probe};
 use super::query::Query;
 use super::types::TypeProbe;
 use crate::sharding::catalog::column::Column;
@@ -32,7 +31,7 @@ pub enum Question {
     /// Read a table's join keys. This implies [`Question::Snapshot`].
     Probe(Probe),
     /// Run an EXPLAIN to get row estimates.
-    Estimates(Part),
+    Estimates(Explain),
     /// The rows of an optional query: the planner has another plan if the result is too large or the query fails.
     Attempt(Query),
     /// Like `Attempt`, on a separate READ UNCOMMITTED connection. It sees the latest rows, even the client's changes,
@@ -72,7 +71,9 @@ impl Question {
             | Question::Attempt(query)
             | Question::Uncommitted(query)
             | Question::Lookup(query) => &query.sql,
-            Question::Types(TypeProbe { part, .. }) | Question::Estimates(part) => &part.text.bytes,
+            Question::Types(TypeProbe { part, .. }) | Question::Estimates(Explain { part, .. }) => {
+                &part.text.bytes
+            }
             Question::LockLookup(statements) => statements.first().map_or(&[], Vec::as_slice),
             Question::Probe(probe) => probe.fetches.first().map_or(&[], |it| &it.part.text.bytes),
             Question::Snapshot => &[],

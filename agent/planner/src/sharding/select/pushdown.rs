@@ -30,6 +30,7 @@ use vt_sql::{
 use self::finished::Finished;
 use self::shape::{Form, Shape, can_run_in_a_shard};
 use super::columns::ColumnResolver;
+use super::listing::outermost_block;
 use super::needed_columns::needed;
 use super::scan::shards_by_set;
 use super::union_branches::limits_rows;
@@ -70,6 +71,8 @@ struct Pushdown<'s, 'a> {
     keys: Vec<(NodeId, usize)>,
     /// Set if the shards send final result rows, and not the inputs for computing them.
     finished: Option<Finished>,
+    /// For a short page: each shard's LIMIT, and the index of the column that has the shard's number.
+    short_page: Option<(u64, usize)>,
     partials: RefCell<Vec<Partial>>,
     splices: RefCell<Splices>,
 }
@@ -105,6 +108,28 @@ pub fn push_down(
         }
     }
     done
+}
+
+/// Pushes a whole listing down to the shards of one replica set, each of which sends at most `rows` rows. The shard's
+/// number is appended to the last column, which is the sort key.
+pub fn push_short_page(
+    statement: &Statement<'_>,
+    all: &[RoutedTable<'_>],
+    set: usize,
+    rows: u64,
+) -> Option<Splices> {
+    let mut pushdown = Pushdown::of(statement, all, outermost_block(statement)?)?;
+    (pushdown.unit.tables.len() == all.len()).then_some(())?;
+    pushdown.split()?;
+    let key = pushdown.value(*pushdown.list().last()?);
+    pushdown.short_page = Some((rows, pushdown.partial(key, Vec::new(), None)));
+    pushdown.first_rows_of_shard()?;
+    let mut splices = pushdown.splices.take();
+    let (span, column) = (statement.tree.span(key), pushdown.short_page?.1);
+    splices.insert(span.start, "CONCAT(");
+    splices.insert(span.end, [b", ", &name_of(column)[..], b")"].concat());
+    splices.extend(pushdown.source(set)?);
+    Some(splices)
 }
 
 /// Whether the answering server needs a union or a fetch, because the table is not in a single schema on it.
@@ -168,6 +193,7 @@ impl<'s, 'a> Pushdown<'s, 'a> {
             unqualified,
             keys: Vec::new(),
             finished: None,
+            short_page: None,
             partials: RefCell::default(),
             splices: RefCell::default(),
         })

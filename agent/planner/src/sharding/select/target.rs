@@ -82,7 +82,18 @@ impl Target {
         shard: Option<usize>,
     ) -> Result<Splices, Refusal> {
         let mut splices = Splices::default();
-        let mut united = push_down(statement, all, self.set, &mut splices);
+        let pushed = push_down(statement, all, self.set, &mut splices);
+        self.splices_besides(statement, all, shard, (pushed, splices))
+    }
+
+    /// Like `splices`, when the tables `united` are already pushed down to the shards by `splices`.
+    pub fn splices_besides(
+        &self,
+        statement: &Statement<'_>,
+        all: &[RoutedTable<'_>],
+        shard: Option<usize>,
+        (mut united, mut splices): (Vec<TableId>, Splices),
+    ) -> Result<Splices, Refusal> {
         let grouped = united.clone();
         let mut left_to_shards = Vec::new();
         for table in all.iter().filter(|it| !grouped.contains(&it.id)) {

@@ -11,6 +11,7 @@ fn answer(question: &Question, text: &str) -> Answer {
         Question::Snapshot => Answer::Nothing,
         Question::Estimates(_) => {
             let estimate = |(index, row): (usize, Vec<&str>)| Estimate {
+                is_guess: false,
                 select: index + 1,
                 examined: row[0].parse().unwrap(),
                 is_scan: true,
@@ -49,7 +50,7 @@ fn describe(case: &str) -> String {
                 .iter()
                 .map(|it| format!("keys from {}", show_part(&it.part)))
                 .collect(),
-            Some(Question::Estimates(part)) => show_part(part),
+            Some(Question::Estimates(explain)) => show_part(&explain.part),
             Some(Question::Attempt(query)) => {
                 format!("? {}\n", String::from_utf8_lossy(&query.sql))
             }

@@ -8,6 +8,7 @@ use vt_sql::{
 
 use super::{Pushdown, name_of};
 use crate::sharding::context::Statement;
+use crate::sharding::plan::merged::SHARD_MARK;
 use crate::sharding::route::derived::table_name;
 use crate::sharding::table::path;
 
@@ -41,7 +42,7 @@ impl Pushdown<'_, '_> {
         let select = [
             b"SELECT ",
             &self.order_hint().unwrap_or_default()[..],
-            &self.select_list(&splices)[..],
+            &self.select_list(shard, &splices)[..],
             &rank.unwrap_or_default(),
             b" FROM ",
             &from
@@ -97,7 +98,7 @@ impl Pushdown<'_, '_> {
         splices
     }
 
-    fn select_list(&self, splices: &Splices) -> Vec<u8> {
+    fn select_list(&self, shard: usize, splices: &Splices) -> Vec<u8> {
         let partials = self.partials.borrow();
         let named = |index, value: Vec<u8>| [&value[..], b" AS ", &name_of(index)].concat();
         let Some(finished) = &self.finished else {
@@ -105,6 +106,10 @@ impl Pushdown<'_, '_> {
                 .iter()
                 .enumerate()
                 .map(|(index, it)| match it.subquery {
+                    _ if self.short_page.is_some_and(|it| it.1 == index) => {
+                        let mark = char::from(SHARD_MARK);
+                        named(index, format!("_binary',{mark}{shard}'").into_bytes())
+                    }
                     Some(subquery) => named(index, self.spliced(subquery, splices)),
                     None => named(index, it.text.clone()),
                 });

@@ -18,12 +18,13 @@ use crate::sharding::select::scan::order_index_hint;
 impl Pushdown<'_, '_> {
     /// The ORDER BY and LIMIT for a shard's query. `None` if the shard must send all its rows.
     pub fn first_rows_of_shard(&self) -> Option<Vec<u8>> {
-        self.first_rows(&self.unqualified)
+        let limit = self.short_page.map(|it| it.0).or(self.shape.limit);
+        self.first_rows(&self.unqualified, limit)
     }
 
     /// The ORDER BY and LIMIT for the union of several shards, in terms of the columns that they send.
     pub fn first_rows_of_union(&self) -> Option<Vec<u8>> {
-        self.first_rows(&self.splices.borrow())
+        self.first_rows(&self.splices.borrow(), self.shape.limit)
     }
 
     /// The hint from [`order_index_hint`]. `None` if a condition might use a better index, or the client gave hints.
@@ -55,10 +56,10 @@ impl Pushdown<'_, '_> {
             .then(|| order_index_hint(self.statement, table, self.shape.limit?))?
     }
 
-    fn first_rows(&self, splices: &Splices) -> Option<Vec<u8>> {
+    fn first_rows(&self, splices: &Splices, limit: Option<u64>) -> Option<Vec<u8>> {
         let tree = self.statement.tree;
         let is_row_by_row = self.shape.form == Form::Rows && !self.shape.has_windows;
-        let limit = self.shape.limit.filter(|_| is_row_by_row)?;
+        let limit = limit.filter(|_| is_row_by_row)?;
         let keys = self.sorts().into_iter().map(|(node, is_descending)| {
             let key = self.sort_key(tree.bare(node))?;
             // Give up on a constant sort key, as a shard would read a number in ORDER BY as a position in its select

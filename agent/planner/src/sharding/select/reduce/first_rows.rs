@@ -21,6 +21,7 @@ use crate::sharding::select::columns::ColumnResolver;
 use crate::sharding::select::listing::{has_version_comment, page};
 use crate::sharding::select::merge_sort;
 use crate::sharding::select::scan::order_index_hint;
+use crate::sharding::select::short_page::rows_to_send;
 use crate::sharding::sql::select_item::keep_names;
 use crate::sharding::table::{RoutedTable, identity, keys};
 
@@ -184,9 +185,8 @@ impl<'a> FirstRows<'a> {
             quoted_name(&column.name) + if *descends { " DESC" } else { "" }
         });
         let order = format!(" ORDER BY {}", sorts.collect::<Vec<_>>().join(", "));
-        // Hashing spreads rows evenly, so a shard's share plus three standard deviations is nearly always enough.
-        let share = self.count / table.shards.len().max(1);
-        for per_shard in [(share + 3 * share.isqrt() + 3).min(self.count), self.count] {
+        let share = rows_to_send(self.count as u64, table.shards.len()) as usize;
+        for per_shard in [share, self.count] {
             let limit = format!("{order} LIMIT {per_shard}");
             let reads_in_order = !has_conditions(statement, table);
             let hint = reads_in_order

@@ -8,6 +8,7 @@ use vt_sql::syntax::names::Value;
 use super::edges::Edge;
 use crate::sharding::context::Statement;
 use crate::sharding::plan::Part;
+use crate::sharding::plan::probe::Explain;
 use crate::sharding::refusal::Refusal;
 use crate::sharding::select::scan::Scan;
 use crate::sharding::table::{RoutedTable, facts, keys};
@@ -175,7 +176,14 @@ pub fn estimate<'a>(
             schema,
             [b"EXPLAIN FORMAT=TRADITIONAL ", &union[..]].concat(),
         );
-        for found in statement.questions.estimates(part)? {
+        let have_conditions = tables
+            .iter()
+            .map(|it| has_conditions(statement, &all[it.0]));
+        let explain = Explain {
+            part,
+            have_conditions: have_conditions.collect(),
+        };
+        for found in statement.questions.estimates(explain)? {
             let Some((index, _)) = found.select.checked_sub(1).and_then(|it| tables.get(it)) else {
                 continue;
             };
@@ -193,7 +201,11 @@ pub fn estimate<'a>(
             sizes[*index] = Some(Size {
                 examined: found.examined.saturating_mul(shards),
                 matching: found.matching.saturating_mul(shards) / reduced,
-                source: Source::Server,
+                source: if found.is_guess {
+                    Source::Guess
+                } else {
+                    Source::Server
+                },
                 total: found
                     .is_scan
                     .then_some(found.examined.saturating_mul(shards)),

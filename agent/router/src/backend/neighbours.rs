@@ -1,0 +1,262 @@
+//! Saves round trips by sending the router's statements together.
+//!
+//! START TRANSACTION and SAVEPOINT are deferred: the session counts them as run, and they go to the server with the
+//! next statement on their connection. If one fails after all, the connection is closed, which undoes that statement
+//! too. A batch is several statements in one text, of which the server runs none after the first error.
+
+use tokio::time::Instant;
+use vt_sql::Traits;
+use vt_wire::ServerStatus;
+use vt_wire::command::{CommandByte, encode, encode_query};
+use vt_wire::packet::put_packet;
+use vt_wire::scanner::{Answer, Summary};
+
+use super::attempt::{Attempt, Exchange, Obstacle};
+use super::preparation::abandoned;
+use super::relay::{Relayed, ended, given_up};
+use super::{Failure, Request, Target, Worker, internal};
+use crate::error::RouterError;
+use crate::pool::align::takes_several;
+use crate::pool::connection::{Connection, Deferred};
+use crate::state::{Lease, State};
+
+/// Separates the statements of a batch. The line break ends a comment.
+pub const SEPARATOR: &[u8] = b"\n;";
+
+/// The request for one of the statements that begin a transaction at `target`.
+pub fn beginning(
+    sql: &[u8],
+    state: &State,
+    target: Option<&Target>,
+) -> Result<Request, RouterError> {
+    let mut begin = internal::request(sql, state)?;
+    // Drop the XA traits: the router treats its own XA branch as an ordinary transaction until it is prepared.
+    begin.traits = begin.traits.without(Traits::OF_XA | Traits::MAY_COMMIT);
+    begin.target = target.cloned();
+    begin.schemas.clear();
+    Ok(begin)
+}
+
+/// Keeps the request for the connection's next statement, and returns the response that a server would give. `None`
+/// if it has to be sent now.
+pub(super) fn defer(
+    state: &State,
+    connection: &mut Connection,
+    request: &Request,
+) -> Option<Summary> {
+    let sql = request.sql(state.common.capabilities)?;
+    let (status, begins) = effect(sql, state.status)?;
+    // A connection that holds anything else could not be replaced if beginning fails.
+    let is_fit = if begins {
+        connection.deferred.begins || !state.is_bound()
+    } else {
+        state.is_in_transaction()
+    };
+    if !is_fit || connection.channel.is_disturbed() {
+        return None;
+    }
+    connection.deferred.statements.push(sql.to_vec());
+    connection.deferred.begins |= begins;
+    Some(Summary {
+        status,
+        results: 1,
+        ..Summary::default()
+    })
+}
+
+/// The server's status after a statement that can be deferred, and whether that is part of beginning a transaction.
+fn effect(sql: &[u8], before: ServerStatus) -> Option<(ServerStatus, bool)> {
+    let open = before.with(ServerStatus::IN_TRANSACTION);
+    match sql {
+        _ if sql.contains(&b';') => None,
+        b"START TRANSACTION" => Some((open, true)),
+        b"START TRANSACTION READ ONLY" => {
+            Some((open.with(ServerStatus::IN_TRANSACTION_READONLY), true))
+        }
+        _ if sql.starts_with(b"XA START ") => Some((open, true)),
+        _ if sql.starts_with(b"SET TRANSACTION ") => Some((before, true)),
+        _ if sql.starts_with(b"SAVEPOINT ") => Some((before, false)),
+        _ => None,
+    }
+}
+
+/// Drops the deferred savepoint of a statement that has ended without using this connection.
+pub fn forget_savepoint(state: &mut State) {
+    if let Some(lease) = state
+        .lease
+        .as_mut()
+        .filter(|it| !it.connection.deferred.begins)
+    {
+        lease.connection.deferred.statements.clear();
+    }
+}
+
+/// Begins a transaction on another connection, after the first was lost before it had confirmed the beginning.
+pub(super) async fn begin_again(
+    worker: &Worker,
+    state: &mut State,
+    mut lost: Lease,
+) -> Result<(), Failure> {
+    let statements = std::mem::take(&mut lost.connection.deferred.statements);
+    state.lease = Some(lost);
+    let target = state.lease_target();
+    state.lease = None;
+    let open = ServerStatus::IN_TRANSACTION.with(ServerStatus::IN_TRANSACTION_READONLY);
+    state.status = state.status.without(open);
+    state.pins.next_transaction = false;
+    for sql in &statements {
+        let mut begin = beginning(sql, state, target.as_ref())?;
+        internal::run(worker, state, &mut begin).await?;
+    }
+    Ok(())
+}
+
+/// Whether a request can follow deferred statements before the server has confirmed them. A write must not follow a
+/// START TRANSACTION that has failed, because it would commit by itself.
+fn may_follow(deferred: &Deferred, request: &Request) -> bool {
+    let only_reads = request.is_read_only || request.traits.intersects(Traits::LOCKING_READ);
+    let may_commit = request.ends_transaction.is_some()
+        || request
+            .traits
+            .intersects(Traits::IMPLICIT_COMMIT | Traits::MAY_COMMIT);
+    !may_commit && (!deferred.begins || only_reads && !request.writes())
+}
+
+impl Exchange<'_, '_> {
+    /// Like [`Exchange::run`], for a batch or for a request that follows deferred statements.
+    pub(super) async fn run_with_neighbours(
+        &mut self,
+        request: &Request,
+        prelude: &[u8],
+        deadline: Option<Instant>,
+    ) -> Attempt {
+        self.connection.is_busy = true;
+        let relayed = if request.is_batch {
+            self.run_batch(request, deadline).await
+        } else {
+            self.run_after_deferred(request, prelude, deadline).await
+        };
+        match relayed {
+            Ok(relayed) => self.finish(relayed, request, !prelude.is_empty()).await,
+            Err(attempt) => attempt,
+        }
+    }
+
+    async fn run_after_deferred(
+        &mut self,
+        request: &Request,
+        prelude: &[u8],
+        deadline: Option<Instant>,
+    ) -> Result<Relayed, Attempt> {
+        let (deferred, mut first) = (&self.connection.deferred, Vec::new());
+        for sql in &deferred.statements {
+            put_packet(
+                &mut first,
+                0,
+                &encode_query(sql, self.connection.capabilities),
+            );
+        }
+        let (count, own) = (deferred.statements.len(), [prelude, &request.wire].concat());
+        let (with, after): (&[u8], &[u8]) = if may_follow(deferred, request) {
+            (&own, &[])
+        } else {
+            (&[], &own)
+        };
+        self.send(&first, with).await.map_err(|_| BROKEN)?;
+        for _ in 0..count {
+            self.confirm().await?;
+        }
+        self.connection.deferred = Deferred::default();
+        if !after.is_empty() {
+            self.send(&[], after).await.map_err(|_| BROKEN)?;
+        }
+        Ok(self.relay(request, deadline).await)
+    }
+
+    /// Sends the deferred statements and the batch as one text. The response starts with an OK for each of the former.
+    async fn run_batch(
+        &mut self,
+        request: &Request,
+        deadline: Option<Instant>,
+    ) -> Result<Relayed, Attempt> {
+        let capabilities = self.connection.capabilities;
+        let deferred = self.connection.deferred.statements.iter();
+        let batch = request.sql(self.state.common.capabilities).ok_or(BROKEN)?;
+        let texts = Vec::from_iter(deferred.map(Vec::as_slice).chain([batch]));
+        let (count, is_allowed) = (texts.len() as u32 - 1, takes_several(capabilities));
+        let allow = |several: bool| encode(CommandByte::SET_OPTION, &[u8::from(!several), 0]);
+        let mut wire = Vec::new();
+        if !is_allowed {
+            put_packet(&mut wire, 0, &allow(true));
+        }
+        put_packet(
+            &mut wire,
+            0,
+            &encode_query(&texts.join(SEPARATOR), capabilities),
+        );
+        // Sent even if it changes nothing: after a KILL between two statements, a server may announce a further result
+        // and send none. This command's response then ends the wait, as a protocol error.
+        put_packet(&mut wire, 0, &allow(is_allowed));
+        self.send(&[], &wire).await.map_err(|_| BROKEN)?;
+        if !is_allowed {
+            self.confirm().await?;
+        }
+        let relayed = self.relay(request, deadline).await;
+        match &relayed {
+            Relayed::Whole { summary, .. } if summary.results < count => return Err(BROKEN),
+            Relayed::Whole { .. } | Relayed::Switched(_) => {
+                self.confirm().await?;
+                self.connection.deferred = Deferred::default();
+            }
+            // The connection is closed in all other cases.
+            _ => {}
+        }
+        Ok(relayed)
+    }
+
+    /// Reads the response to a command that never waits in a server, and fails unless it is an OK.
+    async fn confirm(&mut self) -> Result<(), Attempt> {
+        let answer = tokio::select! {
+            biased;
+            answer = self.connection.read_own_answer(Answer::Single) => answer.ok(),
+            () = given_up(self.worker, self.place) => None,
+            () = ended(&self.state.process) => return Err(abandoned()),
+            () = self.sink.closed() => return Err(abandoned()),
+        };
+        answer
+            .filter(|it| it.error.is_none())
+            .map(drop)
+            .ok_or(BROKEN)
+    }
+}
+
+/// Closing the connection undoes whatever was sent, because it was in an open transaction.
+const BROKEN: Attempt = Attempt::NotRun(Obstacle::Broken);
+
+#[cfg(test)]
+mod tests {
+    use vt_sql::LexOptions;
+
+    use super::*;
+    use crate::analysis::analyse;
+
+    #[test]
+    fn nothing_that_could_commit_is_sent_before_the_deferred_statements_are_confirmed() {
+        for (sql, after_begin, after_savepoint) in [
+            ("SELECT a FROM t", true, true),
+            ("SELECT a FROM t FOR UPDATE", true, true),
+            ("SELECT f(a) FROM t", false, true),
+            ("UPDATE t SET a = (SELECT 1 FROM u FOR SHARE)", false, true),
+            ("COMMIT", false, false),
+            ("DROP TABLE t", false, false),
+        ] {
+            let mut request = Request::new(Vec::new(), Answer::Results);
+            request.describe(&analyse(sql.as_bytes(), &LexOptions::default()).unwrap());
+            let found = [true, false].map(|begins| {
+                let statements = Vec::new();
+                may_follow(&Deferred { statements, begins }, &request)
+            });
+            assert_eq!(found, [after_begin, after_savepoint], "{sql}");
+        }
+    }
+}
