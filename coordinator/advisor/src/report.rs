@@ -9,7 +9,7 @@ use crate::catalog::{Cluster, Sharded, Tables};
 use crate::placement::document;
 use crate::recording::{Recording, digest};
 use crate::schema::Schema;
-use crate::score::{Cost, Planned, fullest_bytes, problems};
+use crate::score::{Cost, Planned, collation_hint, fullest_bytes, problems};
 use crate::search::Search;
 use crate::workload::Workload;
 
@@ -21,6 +21,8 @@ pub struct Report {
     pub obstacles: Vec<String>,
     /// The ways in which the vschema does not fit the tables.
     pub problems: Vec<String>,
+    /// Changes to the tables that would make statements faster.
+    pub hints: Vec<String>,
     pub transactions: Shares,
     /// The load of the busiest replica set, relative to the unsharded keyspace (1.0).
     pub load: f64,
@@ -155,6 +157,7 @@ fn report(sharded: &Sharded<'_>, workload: &Workload) -> Report {
             .clone()
             .flat_map(|it| problems(sharded, it))
             .collect(),
+        hints: Vec::from_iter(tables.clone().filter_map(|it| collation_hint(sharded, it))),
         transactions: Shares {
             one_shard,
             one_set,

@@ -5,6 +5,7 @@
 use std::collections::BTreeSet;
 
 use vt_planner::ddl::{check_entry, check_foreign_key, unenforced_keys};
+use vt_planner::sharding::ColumnKind;
 use vt_vschema::{CompiledTable, TableKind};
 
 use crate::catalog::{Cluster, Sharded};
@@ -158,4 +159,26 @@ impl Cost {
         };
         self.load + JOIN_PRICE * self.joins + for_set * further(self.sets)
     }
+}
+
+/// Advice for a table whose sharding column is text under a collation for which different bytes can be equal. The
+/// planner then cannot tell in which shard a join finds its partner.
+pub fn collation_hint(sharded: &Sharded<'_>, at: usize) -> Option<String> {
+    let table = &sharded.tables.schema.tables[at];
+    let [name] = &entry(sharded, at).primary()?.columns[..] else {
+        return None;
+    };
+    let mut columns = table.columns.iter();
+    let column = columns.find(|it| it.name.eq_ignore_ascii_case(name))?;
+    let is_loose = match column.kind {
+        ColumnKind::Text => column.collation != "utf8mb4_0900_bin",
+        kind => kind == ColumnKind::FixedText,
+    };
+    is_loose.then(|| {
+        format!(
+            "a join on {}.{name} looks up each value in all shards; if case, accents and trailing spaces may count, make \
+             it and the columns that refer to it VARCHAR with utf8mb4_0900_bin",
+            table.name
+        )
+    })
 }

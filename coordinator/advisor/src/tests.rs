@@ -190,3 +190,18 @@ fn a_check_reports_refused_statements_and_constraints_that_would_be_lost() {
         matches!(&report.problems[..], [only] if only.contains("unique key !email of customer"))
     );
 }
+
+#[test]
+fn a_check_says_that_joins_on_a_case_insensitive_sharding_column_go_to_all_shards() {
+    let vschema = r#"{"sharded": true, "vindexes": {"text": {"type": "xxhash"}}, "tables": {
+        "customer": {"column_vindexes": [{"column": "email", "name": "text"}]}}}"#;
+    let hints = |schema: &Schema| {
+        let vschema = Keyspace::parse(vschema).unwrap().document;
+        let report = check(schema, &recording(&[]), vschema, CLUSTER);
+        report.unwrap().hints
+    };
+    let mut schema = shop();
+    assert!(matches!(&hints(&schema)[..], [only] if only.contains("customer.email")));
+    schema.tables[0].columns[1].collation = "utf8mb4_0900_bin".to_owned();
+    assert_eq!(hints(&schema), [""; 0]);
+}

@@ -61,6 +61,7 @@ fn with_findings(figures: String, report: &Report) -> String {
             "{figures}\nLoad and data are estimates. Unsharded, both are 100 %."
         )),
         section("Problems of the vschema", report.problems.clone()),
+        section("Changes that would make joins faster", report.hints.clone()),
         section(
             "Statements that would be refused",
             statements(&report.refused),
