@@ -7,6 +7,7 @@ mod batch;
 mod commit;
 mod ddl;
 mod describe;
+mod found_rows;
 mod functions;
 mod limits;
 mod load_data;
@@ -350,7 +351,7 @@ impl Executor<'_> {
         };
         let tried = sender.try_first_rows((catalog, sql), &mut plan);
         if let Some(reply) = Box::pin(tried).await? {
-            return Ok(reply);
+            return Box::pin(self.count_offset(reply, &plan.route, sql)).await;
         }
         // Without a LIMIT, each server applies `sql_select_limit` only to its own rows, so limit the total here.
         let rows_max = |parts: &[Part]| {
@@ -373,7 +374,7 @@ impl Executor<'_> {
         let rows_max = rows_max(parts);
         // Neither kind of plan is made again, so this recurses at most twice.
         match sender.send_rows((parts, order), rows_max).await? {
-            Sent::Rows(reply) => return Ok(reply),
+            Sent::Rows(reply) => return Box::pin(self.count_offset(reply, &plan.route, sql)).await,
             Sent::NeedsWholePages => self
                 .worker
                 .catalog

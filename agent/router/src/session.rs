@@ -31,7 +31,8 @@ use vt_sql::Traits;
 use vt_wire::Capabilities;
 use vt_wire::command::Command;
 use vt_wire::handshake::ChangeUser;
-use vt_wire::packet::HEADER_LENGTH;
+use vt_wire::joiner::Joiner;
+use vt_wire::packet::{HEADER_LENGTH, PAYLOAD_LENGTH_MAX};
 use vt_wire::prepared::replace_statement_id;
 use vt_wire::scanner::Answer;
 
@@ -382,6 +383,9 @@ impl Session {
 
     /// Runs a request whose answer goes to the client.
     async fn carry_out(&mut self, mut request: Request, sequence: u8, kind: QueryKind) -> Handled {
+        if self.is_numbered_otherwise(&request, sequence) {
+            return Box::pin(self.carry_out_renumbered(request, sequence, kind)).await;
+        }
         if request.traits.contains(Traits::STATUS) {
             let reply = Box::pin(show_status(&mut self.executor(), &mut request, kind)).await?;
             return self.reply(reply, sequence).await;
@@ -419,6 +423,31 @@ impl Session {
             }
             Err(failure) => Err(failure.into()),
         }
+    }
+
+    /// Whether the server's response would not start at `sequence`: a rewritten statement of about 16 MiB or more may
+    /// need more or fewer packets than the client's.
+    fn is_numbered_otherwise(&self, request: &Request, sequence: u8) -> bool {
+        let packets = request.wire.len() / (HEADER_LENGTH + PAYLOAD_LENGTH_MAX) + 1;
+        let channel = &self.client.channel;
+        packets != usize::from(sequence)
+            && request.answer == Answer::Results
+            && !(request.uploads || channel.numbers_packets() || channel.joiner.is_some())
+    }
+
+    async fn carry_out_renumbered(
+        &mut self,
+        request: Request,
+        sequence: u8,
+        kind: QueryKind,
+    ) -> Handled {
+        let mut joiner = Joiner::new(self.state.common.capabilities, sequence);
+        joiner.begin(true);
+        self.client.channel.joiner = Some(Box::new(joiner));
+        let handled = self.carry_out(request, sequence, kind).await;
+        let handled = self.answer(handled, sequence).await;
+        self.client.channel.joiner = None;
+        handled
     }
 
     /// Runs a savepoint statement, COMMIT or ROLLBACK on all of a transaction's replica sets, and then replies.

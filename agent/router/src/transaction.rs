@@ -72,6 +72,9 @@ impl Transaction {
         sink: &mut Sink<'_>,
         request: &mut Request,
     ) -> Result<Summary, Failure> {
+        if savepoints::needs_beginning(own, request) {
+            Box::pin(self.begin_for_savepoint(worker, own, request)).await?;
+        }
         let is_at_lock_holder = self.place_lock(worker, own, request)?;
         // An orphaned lookup row changes no result, so writes to lookup tables do not count as a second writer.
         let is_single = own.common.variables.transaction_mode == Some(Mode::Single)

@@ -44,6 +44,7 @@ pub(super) fn defer(
     connection: &mut Connection,
     request: &Request,
 ) -> Option<Summary> {
+    request.may_wait.then_some(())?;
     let sql = request.sql(state.common.capabilities)?;
     let (status, begins) = effect(sql, state.status)?;
     // A connection that holds anything else could not be replaced if beginning fails.

@@ -40,9 +40,7 @@ pub async fn run(
             None => pin!(acquire(worker, state, request, &mut retries)).await?,
         };
         let (mut connection, place) = (lease.connection, lease.place);
-        if request.may_wait
-            && let Some(summary) = neighbours::defer(state, &mut connection, request)
-        {
+        if let Some(summary) = neighbours::defer(state, &mut connection, request) {
             let lease = Lease { connection, place };
             settle(worker, state, lease, request, &summary);
             return Ok(summary);

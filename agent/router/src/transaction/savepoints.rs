@@ -6,9 +6,10 @@ use vt_wire::error_code::ErrorCode;
 
 use super::{Transaction, first_name};
 use crate::analysis::analyse;
-use crate::backend::{Savepoint, Worker, internal, neighbours, settle};
+use crate::backend::sink::Sink;
+use crate::backend::{Failure, Request, Savepoint, Worker, internal, neighbours, settle};
 use crate::error::RouterError;
-use crate::state::{Broken, State};
+use crate::state::{Broken, State, Xa};
 
 const NO_SUCH_SAVEPOINT: ErrorCode = 1305;
 
@@ -17,7 +18,30 @@ pub struct BeforeStatement {
     writer: Option<ReplicaSetName>,
 }
 
+/// Whether the request is a SAVEPOINT that begins a transaction. A server keeps such a savepoint, but reports no open
+/// transaction, so the session would give up the connection, or later send a START TRANSACTION that drops it.
+pub(super) fn needs_beginning(own: &State, request: &Request) -> bool {
+    request.savepoint == Some(Savepoint::Mark)
+        && !(own.is_autocommit() || own.is_in_transaction() || own.pins.has_table_locks)
+        && own.pins.xa == Xa::None
+}
+
 impl Transaction {
+    pub(super) async fn begin_for_savepoint(
+        &mut self,
+        worker: &Worker,
+        own: &mut State,
+        savepoint: &Request,
+    ) -> Result<(), Failure> {
+        let mut begin = internal::request(b"START TRANSACTION", own)?;
+        begin.target.clone_from(&savepoint.target);
+        let mut answer = Vec::new();
+        let summary = self
+            .run(worker, own, &mut Sink::Kept(&mut answer), &mut begin)
+            .await?;
+        internal::without_error((summary, answer)).map(drop)
+    }
+
     /// Repeats a savepoint statement, which the session's own connection has run, at all other participants.
     pub async fn spread_savepoint(
         &mut self,

@@ -124,7 +124,7 @@ fn with_short_pages(
     };
     let (statement, tree) = (listing.statement, listing.statement.tree);
     if keys.is_empty() {
-        splices.insert(tree.span(listing.list).end, ", _binary'|' AS `sort key`");
+        splices.insert(tree.span(listing.list).end, ", _binary'|' AS `vt order`");
     }
     splices.replace(tree.span(node), format!("LIMIT {}", page.end()));
     let parts = statement.reparse(&splices.apply(statement.sql).bytes, |it| {

@@ -47,7 +47,7 @@ pub fn put_keys(listing: &Listing<'_, '_>, splices: &mut Splices) -> Option<Vec<
     }
     splices.insert(
         tree.span(listing.list).end,
-        format!(", {text} AS `sort key`"),
+        format!(", {text} AS `vt order`"),
     );
     Some(order.keys)
 }

@@ -17,6 +17,11 @@ pub async fn have_the_rows_and_counts_of_one_server(bed: &mut Testbed) {
         "SELECT p.id, q.name FROM product p JOIN product q ON q.id = p.id ORDER BY p.id DESC LIMIT 2000",
         "SELECT SQL_CALC_FOUND_ROWS id FROM product WHERE amount = 5 ORDER BY id LIMIT 10, 3",
         "SELECT SQL_CALC_FOUND_ROWS amount, COUNT(*) FROM product GROUP BY amount ORDER BY amount LIMIT 2",
+        "SELECT id, (SELECT COUNT(*) FROM product) FROM product ORDER BY id LIMIT 3, 2",
+        "SELECT p.id FROM product p JOIN product q ON q.id = p.amount WHERE p.id < 5 ORDER BY 1 LIMIT 2 OFFSET 1",
+        "SELECT p.id FROM product p JOIN product q ON q.id = p.amount WHERE p.id < 5 LIMIT 2 OFFSET 9",
+        "SELECT p.id FROM product p JOIN product q ON q.id = p.amount ORDER BY p.id LIMIT 3, 2",
+        "SELECT id AS `sort key` FROM product ORDER BY `sort key` DESC LIMIT 20",
     ] {
         // Warnings are not compared, because the router does not warn that FOUND_ROWS() is deprecated.
         let mut seen = Vec::new();

@@ -27,6 +27,8 @@ async fn sharded_writes_that_must_read_rows_first_behave_as_on_one_server() {
     ])
     .await;
     wide_rows_keep_the_transaction(&mut bed).await;
+    a_statement_may_grow_beyond_one_packet(&mut bed).await;
+    a_savepoint_may_begin_the_transaction(&mut bed).await;
     settings_are_obeyed(&mut bed).await;
     a_queue_passes_a_waiting_alter(&mut bed).await;
 }
@@ -45,6 +47,26 @@ async fn wide_rows_keep_the_transaction(bed: &mut Testbed) {
         "UPDATE copy SET b = (SELECT CONCAT(b, 'y') FROM sample WHERE sample.id = copy.id - 1)",
         "SELECT COUNT(*), SUM(LENGTH(b)) FROM copy",
         "ROLLBACK",
+    ])
+    .await;
+}
+
+/// The rows of the other replica set take more than 16 MiB in the SQL, so the server numbers its response from 2.
+async fn a_statement_may_grow_beyond_one_packet(bed: &mut Testbed) {
+    let twice = "SELECT b FROM sample UNION ALL SELECT b FROM sample ORDER BY LENGTH(b)";
+    assert_eq!(run(&mut bed.spread, twice).await.len(), 240);
+}
+
+/// Without autocommit, a server does not report a transaction that has only a savepoint.
+async fn a_savepoint_may_begin_the_transaction(bed: &mut Testbed) {
+    bed.same(&[
+        "SET autocommit = 0",
+        "SAVEPOINT first",
+        "INSERT INTO copy (id) VALUES (1), (3), (4)",
+        "ROLLBACK TO first",
+        "COMMIT",
+        "SET autocommit = 1",
+        "SELECT COUNT(*) FROM copy",
     ])
     .await;
 }
