@@ -4,16 +4,7 @@ use vt_planner::sharding::{
     Column, Estimate, Explain, Part, Query, ResultColumn, TypeProbe, answer_key,
 };
 
-use crate::servers::Servers;
-
-/// An answer that holds for later statements too.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum KeptAnswer {
-    Types(Vec<Option<Column>>),
-    ResultColumns(Vec<ResultColumn>),
-    /// With the SQL that they were made for.
-    Estimates(Vec<u8>, Vec<Estimate>),
-}
+use crate::servers::{KeptAnswer, Servers};
 
 pub(crate) async fn types<S: Servers>(
     servers: &mut S,

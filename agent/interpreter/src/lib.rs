@@ -14,8 +14,7 @@ mod questions;
 mod servers;
 mod steps;
 
-pub use kept_answers::KeptAnswer;
 pub use prepare::{prepare, prepare_again};
 pub use questions::{describe, plan, plan_orphan_deletion, template, values_of};
-pub use servers::{Changes, Lookups, Row, Rows, Servers};
+pub use servers::{Changes, KeptAnswer, Lookups, Row, Rows, Servers};
 pub use steps::run_steps;

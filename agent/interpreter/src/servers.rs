@@ -1,12 +1,10 @@
 //! What the interpreter needs from the MySQL servers of a cluster, within one client's session.
 
 use vt_planner::sharding::{
-    Catalog, Column, Details, Fetch, Keys, Leftovers, Part, Plan, Refusal, ResultColumn, Sequence,
-    Shard,
+    Catalog, Column, Details, Estimate, Fetch, Keys, Leftovers, Part, Plan, Refusal, ResultColumn,
+    Sequence, Shard,
 };
 use vt_sql::{LexOptions, syntax::Modes};
-
-use crate::kept_answers::KeptAnswer;
 
 /// The error codes for a wait that timed out on a separate READ UNCOMMITTED connection: for a metadata lock (1205), or
 /// for a free connection in the pool (9006).
@@ -35,6 +33,15 @@ pub struct Changes {
     pub warnings: u16,
     /// The rows of SHOW WARNINGS.
     pub conditions: Vec<Row>,
+}
+
+/// An answer that holds for later statements too.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum KeptAnswer {
+    Types(Vec<Option<Column>>),
+    ResultColumns(Vec<ResultColumn>),
+    /// With the SQL that they were made for.
+    Estimates(Vec<u8>, Vec<Estimate>),
 }
 
 /// Whether statements run in the separate transaction for lookup vindex rows, which commits before the client's.

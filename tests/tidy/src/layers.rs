@@ -150,7 +150,7 @@ pub const LAYERS: &[Layers] = &[
     Layers {
         source: "agent/planner/src/sharding",
         groups: &[
-            &["prepare", "template", "rules"],
+            &["prepare", "scatter_template", "template", "rules"],
             &["pass_loop"],
             &["passes"],
             &["dml"],

@@ -15,6 +15,7 @@ use vt_wire::prepared::{Parameters, replace_statement_id};
 use vt_wire::scanner::Summary;
 
 use super::head::Head;
+use super::neighbours::defer;
 use super::not_run::NotRun;
 use super::relay::{Relay, Relayed, given_up};
 use super::sink::{KEPT_LENGTH_MAX, Sink};
@@ -75,6 +76,9 @@ impl<'a, 's> Exchange<'a, 's> {
         started: Option<Instant>,
         progress: Progress,
     ) -> Attempt {
+        if let Some(summary) = defer(self.state, self.connection, request) {
+            return Attempt::Answered(summary);
+        }
         let start = || started.unwrap_or_else(Instant::now);
         let deadline = self.worker.statement_time_max.map(|time| start() + time);
         let mut prelude = Vec::new();

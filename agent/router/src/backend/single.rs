@@ -40,11 +40,6 @@ pub async fn run(
             None => pin!(acquire(worker, state, request, &mut retries)).await?,
         };
         let (mut connection, place) = (lease.connection, lease.place);
-        if let Some(summary) = neighbours::defer(state, &mut connection, request) {
-            let lease = Lease { connection, place };
-            settle(worker, state, lease, request, &summary);
-            return Ok(summary);
-        }
         note_attempt(request, since, (&place, &connection));
         let mut exchange = Exchange {
             worker,

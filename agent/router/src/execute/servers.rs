@@ -19,7 +19,7 @@ use crate::analysis::analyse;
 use crate::backend::own_account::OwnAccount;
 use crate::backend::sink::Goal;
 use crate::backend::streams::{Feed, Streams};
-use crate::backend::{Failure, Request};
+use crate::backend::{Failure, Request, Target};
 use crate::catalog::StatementCatalog;
 use crate::error::RouterError;
 use crate::observe::metrics::QueryKind;
@@ -383,7 +383,8 @@ impl Executor<'_> {
                 let named =
                     unsharded_target(self.worker, &analyse(&sql, &self.state.common.lex)?.schemas);
                 // Prefer the session's own connection, because the query may read its variables.
-                named.or_else(|| self.state.lease_target().filter(|_| self.state.pins.state))
+                let own = || self.state.lease_target().filter(|_| self.state.pins.state);
+                named.or_else(own).or_else(|| self.target_away_from_home())
             }
         };
         let sql = if self.transaction.reads_uncommitted() {
@@ -392,6 +393,22 @@ impl Executor<'_> {
             sql
         };
         Ok(ServerStatement { target, sql })
+    }
+
+    /// The target for a statement that names no keyspace, if the session's own connection is bound to another replica
+    /// set than that of its database. Without a target, the statement would be refused there.
+    fn target_away_from_home(&self) -> Option<Target> {
+        let held = self
+            .state
+            .lease_target()
+            .filter(|_| self.state.is_bound())?;
+        let home = unsharded_target(self.worker, &[self.state.database_name().to_owned()])?;
+        if home.replica_set == held.replica_set {
+            return None;
+        }
+        // Only in an unsharded database can such a statement have tables.
+        let is_sharded = self.worker.catalog_for(self.state, &[], false).is_some();
+        Some(if is_sharded { held } else { home })
     }
 
     /// Runs a query and sends its rows to `feed`. An error from the server becomes a `Failure`.

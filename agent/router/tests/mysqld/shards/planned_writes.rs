@@ -29,6 +29,7 @@ async fn sharded_writes_that_must_read_rows_first_behave_as_on_one_server() {
     wide_rows_keep_the_transaction(&mut bed).await;
     a_statement_may_grow_beyond_one_packet(&mut bed).await;
     a_savepoint_may_begin_the_transaction(&mut bed).await;
+    values_are_computed_in_a_transaction_that_began_on_the_second_replica_set(&mut bed).await;
     settings_are_obeyed(&mut bed).await;
     a_queue_passes_a_waiting_alter(&mut bed).await;
 }
@@ -67,6 +68,21 @@ async fn a_savepoint_may_begin_the_transaction(bed: &mut Testbed) {
         "COMMIT",
         "SET autocommit = 1",
         "SELECT COUNT(*) FROM copy",
+    ])
+    .await;
+}
+
+async fn values_are_computed_in_a_transaction_that_began_on_the_second_replica_set(
+    bed: &mut Testbed,
+) {
+    bed.same(&[
+        "SET autocommit = 0",
+        "SELECT id FROM product WHERE id = 4",
+        "INSERT INTO copy (id) VALUES (1 + 1), (NOW() > 0)",
+        "INSERT INTO copy (id) SELECT id + 10 FROM product WHERE NOW() > 0",
+        "SELECT id FROM copy ORDER BY id",
+        "ROLLBACK",
+        "SET autocommit = 1",
     ])
     .await;
 }
