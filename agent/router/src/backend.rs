@@ -7,6 +7,7 @@ mod acquire;
 pub mod at_once;
 pub mod attempt;
 mod choice;
+pub mod deferred;
 pub mod diagnostics;
 pub mod head;
 pub mod hold;

@@ -150,7 +150,8 @@ pub const LAYERS: &[Layers] = &[
     Layers {
         source: "agent/planner/src/sharding",
         groups: &[
-            &["prepare", "scatter_template", "template", "rules"],
+            &["scatter_template"],
+            &["prepare", "template", "rules"],
             &["pass_loop"],
             &["passes"],
             &["dml"],

@@ -14,8 +14,8 @@ use vt_wire::packet::HEADER_LENGTH;
 use vt_wire::prepared::{Parameters, replace_statement_id};
 use vt_wire::scanner::Summary;
 
+use super::deferred::defer;
 use super::head::Head;
-use super::neighbours::defer;
 use super::not_run::NotRun;
 use super::relay::{Relay, Relayed, given_up};
 use super::sink::{KEPT_LENGTH_MAX, Sink};

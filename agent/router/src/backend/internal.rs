@@ -1,6 +1,7 @@
 //! Statements that the router itself sends on a session's connection, such as COMMIT or SHOW WARNINGS. Their responses
 //! are not forwarded to the client.
 
+use vt_sql::Traits;
 use vt_wire::Capabilities;
 use vt_wire::error_code::ErrorCode;
 use vt_wire::packet::{HEADER_LENGTH, put_packet};
@@ -34,6 +35,20 @@ pub fn request(sql: &[u8], state: &State) -> Result<Request, RouterError> {
     let mut request = plain_request(sql, state);
     request.describe(&analyse(sql, &state.common.lex)?);
     Ok(request)
+}
+
+/// The request for one of the statements that begin a transaction at `target`.
+pub fn beginning(
+    sql: &[u8],
+    state: &State,
+    target: Option<&Target>,
+) -> Result<Request, RouterError> {
+    let mut begin = request(sql, state)?;
+    // Drop the XA traits: the router treats its own XA branch as an ordinary transaction until it is prepared.
+    begin.traits = begin.traits.without(Traits::OF_XA | Traits::MAY_COMMIT);
+    begin.target = target.cloned();
+    begin.schemas.clear();
+    Ok(begin)
 }
 
 /// Runs a statement on the connection that `state` holds, and returns the answer's packets.

@@ -1,116 +1,23 @@
 //! Saves round trips by sending the router's statements together.
 //!
-//! START TRANSACTION and SAVEPOINT are deferred: the session counts them as run, and they go to the server with the
-//! next statement on their connection. If one fails after all, the connection is closed, which undoes that statement
-//! too. A batch is several statements in one text, of which the server runs none after the first error.
+//! If a deferred statement fails, the connection is closed, which undoes the statement after it too.
+//! A batch is several statements in one text, of which the server runs none after the first error.
 
 use tokio::time::Instant;
 use vt_sql::Traits;
-use vt_wire::ServerStatus;
 use vt_wire::command::{CommandByte, encode, encode_query};
 use vt_wire::packet::put_packet;
-use vt_wire::scanner::{Answer, Summary};
+use vt_wire::scanner::Answer;
 
+use super::Request;
 use super::attempt::{Attempt, Exchange, Obstacle};
 use super::preparation::abandoned;
 use super::relay::{Relayed, ended, given_up};
-use super::{Failure, Request, Target, Worker, internal};
-use crate::error::RouterError;
 use crate::pool::align::takes_several;
-use crate::pool::connection::{Connection, Deferred};
-use crate::state::{Lease, State};
+use crate::pool::connection::Deferred;
 
 /// Separates the statements of a batch. The line break ends a comment.
 pub const SEPARATOR: &[u8] = b"\n;";
-
-/// The request for one of the statements that begin a transaction at `target`.
-pub fn beginning(
-    sql: &[u8],
-    state: &State,
-    target: Option<&Target>,
-) -> Result<Request, RouterError> {
-    let mut begin = internal::request(sql, state)?;
-    // Drop the XA traits: the router treats its own XA branch as an ordinary transaction until it is prepared.
-    begin.traits = begin.traits.without(Traits::OF_XA | Traits::MAY_COMMIT);
-    begin.target = target.cloned();
-    begin.schemas.clear();
-    Ok(begin)
-}
-
-/// Keeps the request for the connection's next statement, and returns the response that a server would give. `None`
-/// if it has to be sent now.
-pub(super) fn defer(
-    state: &State,
-    connection: &mut Connection,
-    request: &Request,
-) -> Option<Summary> {
-    request.may_wait.then_some(())?;
-    let sql = request.sql(state.common.capabilities)?;
-    let (status, begins) = effect(sql, state.status)?;
-    // A connection that holds anything else could not be replaced if beginning fails.
-    let is_fit = if begins {
-        connection.deferred.begins || !state.is_bound()
-    } else {
-        state.is_in_transaction()
-    };
-    if !is_fit || connection.channel.is_disturbed() {
-        return None;
-    }
-    connection.deferred.statements.push(sql.to_vec());
-    connection.deferred.begins |= begins;
-    Some(Summary {
-        status,
-        results: 1,
-        ..Summary::default()
-    })
-}
-
-/// The server's status after a statement that can be deferred, and whether that is part of beginning a transaction.
-fn effect(sql: &[u8], before: ServerStatus) -> Option<(ServerStatus, bool)> {
-    let open = before.with(ServerStatus::IN_TRANSACTION);
-    match sql {
-        _ if sql.contains(&b';') => None,
-        b"START TRANSACTION" => Some((open, true)),
-        b"START TRANSACTION READ ONLY" => {
-            Some((open.with(ServerStatus::IN_TRANSACTION_READONLY), true))
-        }
-        _ if sql.starts_with(b"XA START ") => Some((open, true)),
-        _ if sql.starts_with(b"SET TRANSACTION ") => Some((before, true)),
-        _ if sql.starts_with(b"SAVEPOINT ") => Some((before, false)),
-        _ => None,
-    }
-}
-
-/// Drops the deferred savepoint of a statement that has ended without using this connection.
-pub fn forget_savepoint(state: &mut State) {
-    if let Some(lease) = state
-        .lease
-        .as_mut()
-        .filter(|it| !it.connection.deferred.begins)
-    {
-        lease.connection.deferred.statements.clear();
-    }
-}
-
-/// Begins a transaction on another connection, after the first was lost before it had confirmed the beginning.
-pub(super) async fn begin_again(
-    worker: &Worker,
-    state: &mut State,
-    mut lost: Lease,
-) -> Result<(), Failure> {
-    let statements = std::mem::take(&mut lost.connection.deferred.statements);
-    state.lease = Some(lost);
-    let target = state.lease_target();
-    state.lease = None;
-    let open = ServerStatus::IN_TRANSACTION.with(ServerStatus::IN_TRANSACTION_READONLY);
-    state.status = state.status.without(open);
-    state.pins.next_transaction = false;
-    for sql in &statements {
-        let mut begin = beginning(sql, state, target.as_ref())?;
-        internal::run(worker, state, &mut begin).await?;
-    }
-    Ok(())
-}
 
 /// Whether a request can follow deferred statements before the server has confirmed them. A write must not follow a
 /// START TRANSACTION that has failed, because it would commit by itself.

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 use vt_proto::topology::TabletKind;
+use vt_wire::ServerStatus;
 use vt_wire::scanner::Summary;
 
 use super::acquire::acquire;
@@ -15,7 +16,7 @@ use super::attempt::{Attempt, Exchange, Obstacle, Progress};
 use super::retry::{Retries, wait};
 use super::settle::{after_loss, keep_if_whole, settle, survive_loss};
 use super::sink::Sink;
-use super::{Failure, Request, Worker, neighbours};
+use super::{Failure, Request, Worker, internal};
 use crate::error::RouterError;
 use crate::pool::connection::Connection;
 use crate::pool::place::ServerPlace;
@@ -75,7 +76,7 @@ pub async fn run(
             }
             Attempt::NotRun(_) | Attempt::Lost { .. } if connection.deferred.begins => {
                 let lease = Lease { connection, place };
-                Box::pin(neighbours::begin_again(worker, state, lease)).await?;
+                Box::pin(begin_again(worker, state, lease)).await?;
                 continue;
             }
             Attempt::NotRun(why) => {
@@ -92,6 +93,22 @@ pub async fn run(
         let next = before_next(worker, state, &place, request, &mut retries, why);
         Box::pin(next).await?;
     }
+}
+
+/// Begins a transaction on another connection, after the first was lost before it had confirmed the beginning.
+async fn begin_again(worker: &Worker, state: &mut State, mut lost: Lease) -> Result<(), Failure> {
+    let statements = std::mem::take(&mut lost.connection.deferred.statements);
+    state.lease = Some(lost);
+    let target = state.lease_target();
+    state.lease = None;
+    let open = ServerStatus::IN_TRANSACTION.with(ServerStatus::IN_TRANSACTION_READONLY);
+    state.status = state.status.without(open);
+    state.pins.next_transaction = false;
+    for sql in &statements {
+        let mut begin = internal::beginning(sql, state, target.as_ref())?;
+        internal::run(worker, state, &mut begin).await?;
+    }
+    Ok(())
 }
 
 /// Closes a connection whose response was lost. Fails unless the request may run again.

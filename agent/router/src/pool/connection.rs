@@ -103,7 +103,7 @@ pub struct Connection {
     pub killing: Option<JoinHandle<()>>,
 }
 
-/// Statements that the session counts as run, and that are sent with its next one; see `backend::neighbours`.
+/// Statements that the session counts as run, and that are sent with its next one; see `backend::deferred`.
 #[derive(Debug, Default)]
 pub struct Deferred {
     pub statements: Vec<Vec<u8>>,

@@ -14,9 +14,7 @@ use vt_wire::scanner::Summary;
 use super::branches::commit_alone;
 use super::{ROLLBACK, Transaction};
 use crate::backend::sink::Sink;
-use crate::backend::{
-    Failure, PreparedUse, Request, Target, Worker, internal, neighbours, settle, single,
-};
+use crate::backend::{Failure, PreparedUse, Request, Target, Worker, internal, settle, single};
 use crate::state::{Joined, State, Xa};
 
 /// Lookup vindex transactions use READ COMMITTED: with gap locks, two sessions inserting new values would deadlock.
@@ -271,7 +269,7 @@ pub(super) async fn join(
     }
     (state.has_written, state.joined) = (false, joining.joined.clone().map(Box::new));
     for sql in &joining.statements {
-        let mut begin = neighbours::beginning(sql, state, request.target.as_ref())?;
+        let mut begin = internal::beginning(sql, state, request.target.as_ref())?;
         begin.may_wait = true;
         internal::run(worker, state, &mut begin).await?;
     }

@@ -7,7 +7,7 @@ use vt_wire::error_code::ErrorCode;
 use super::{Transaction, first_name};
 use crate::analysis::analyse;
 use crate::backend::sink::Sink;
-use crate::backend::{Failure, Request, Savepoint, Worker, internal, neighbours, settle};
+use crate::backend::{Failure, Request, Savepoint, Worker, deferred, internal, settle};
 use crate::error::RouterError;
 use crate::state::{Broken, State, Xa};
 
@@ -95,7 +95,7 @@ impl Transaction {
     /// Call when the statement has ended, in whatever way.
     pub fn after_statement(&mut self, own: &mut State) {
         let others = self.others.iter_mut().map(|it| &mut it.state);
-        others.chain([own]).for_each(neighbours::forget_savepoint);
+        others.chain([own]).for_each(deferred::forget_savepoint);
     }
 
     /// Call after undoing a failed statement. If the undo failed, rolls back the whole transaction, so that a partly
