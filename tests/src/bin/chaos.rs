@@ -83,8 +83,9 @@ fn run_bench(arguments: &[String]) -> anyhow::Result<bool> {
 fn run_matrix(arguments: &[String], is_fresh: bool, is_unhurried: bool) -> anyhow::Result<bool> {
     let mut rows = &matrix::chosen(arguments)?[..];
     let mut lines: Vec<matrix::ScenarioResult> = Vec::new();
-    while let Some((first, _)) = rows.split_first() {
-        let some = if is_fresh { &rows[..1] } else { rows };
+    while let Some((first, others)) = rows.split_first() {
+        let may_follow = |row: &&&Row| !is_fresh && !row.needs_fresh_bed;
+        let some = &rows[..=others.iter().take_while(may_follow).count()];
         let numbers: Vec<_> = some.iter().map(|row: &&Row| row.number).collect();
         let mut found: Vec<matrix::ScenarioResult> =
             on_a_bed(&[&["matrix"], &numbers[..]].concat())?;

@@ -34,6 +34,8 @@ pub struct Row {
     pub weight: u32,
     /// The test cluster cannot be reused after this scenario.
     pub spoils_bed: bool,
+    /// The scenario does not run on a test cluster that others have used.
+    pub needs_fresh_bed: bool,
     /// A soak test runs no other scenario at the same time.
     pub alone: bool,
     /// A soak test runs this scenario at most once.
@@ -61,6 +63,7 @@ pub const fn row(
         whole_ms: WHOLE_MS,
         weight: 1,
         spoils_bed: false,
+        needs_fresh_bed: false,
         alone: false,
         once: false,
         untouched: None,
@@ -114,6 +117,11 @@ impl Row {
 
     pub const fn spoils_bed(mut self) -> Self {
         self.spoils_bed = true;
+        self
+    }
+
+    pub const fn needs_fresh_bed(mut self) -> Self {
+        self.needs_fresh_bed = true;
         self
     }
 

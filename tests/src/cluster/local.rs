@@ -138,7 +138,24 @@ impl LocalCluster {
             arguments.extend(["--replica-sets", "2", "--tablets", "2"]);
         }
         let up = self.vtctl_within(&arguments, UP_TIMEOUT).await;
-        self.explained(up.map(drop)).await
+        self.explained(up.map(drop)).await?;
+        if env::var_os("VT_SHORT_PATH").is_some_and(|it| it == "off") {
+            self.restart_without_short_path().await?;
+        }
+        Ok(())
+    }
+
+    async fn restart_without_short_path(&self) -> anyhow::Result<()> {
+        self.vtctl_within(&["local", "down"], UP_TIMEOUT).await?;
+        for entry in std::fs::read_dir(self.dir().join("config"))? {
+            let file = entry?.path();
+            if file.extension().is_some_and(|it| it == "toml") {
+                let settings = std::fs::read_to_string(&file)?;
+                let changed = settings.replace("[router]\n", "[router]\nshort_path_off = true\n");
+                std::fs::write(&file, changed)?;
+            }
+        }
+        self.heal().await.map(drop)
     }
 
     /// Moves a stopped tablet or coordinator to a filesystem of its own.

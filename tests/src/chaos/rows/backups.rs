@@ -93,5 +93,8 @@ const fn with_a_backup(
     row(number, name, expected, steps)
         .gap(2_000)
         .weight(0)
+        // A tablet that an earlier scenario has rebuilt lacks old binary logs. If it archives, that gap rightly starts
+        // a second backup.
+        .needs_fresh_bed()
         .spoils_bed()
 }

@@ -85,6 +85,19 @@ async fn values_are_computed_in_a_transaction_that_began_on_the_second_replica_s
         "SET autocommit = 1",
     ])
     .await;
+
+    // The same from an unsharded database of the first replica set.
+    for sql in [
+        "SET autocommit = 0",
+        "SELECT id FROM spread.product WHERE id = 4",
+        "INSERT INTO spread.copy (id) VALUES (1 + 1), (NOW() > 0)",
+    ] {
+        run(&mut bed.whole, sql).await;
+    }
+    let ids = run(&mut bed.whole, "SELECT id FROM spread.copy ORDER BY id").await;
+    assert_eq!(ids, [["1".into()], ["2".into()]]);
+    run(&mut bed.whole, "ROLLBACK").await;
+    run(&mut bed.whole, "SET autocommit = 1").await;
 }
 
 async fn settings_are_obeyed(bed: &mut Testbed) {

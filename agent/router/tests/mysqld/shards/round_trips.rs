@@ -154,7 +154,22 @@ async fn types_are_kept_until_they_change(bed: &mut Testbed) {
         "INSERT INTO copy VALUES (2, 2), (3, 3), (4, 4)",
     ])
     .await;
-    bed.same(&[&update(1), &update(2), &update(3), ALL]).await;
+    // Kept types expire every five seconds, so any one statement may ask again.
+    let admin = &mut bed.servers[0].admin().await;
+    run(
+        admin,
+        "SET GLOBAL log_output = 'TABLE', GLOBAL general_log = ON",
+    )
+    .await;
+    for id in [1, 2, 3].repeat(4) {
+        bed.same(&[&update(id)]).await;
+    }
+    run(admin, "SET GLOBAL general_log = OFF").await;
+    let probes =
+        "SELECT COUNT(*) FROM mysql.general_log WHERE argument LIKE '(SELECT %COALESCE%LIMIT 0%'";
+    let asked = number(admin, probes).await;
+    assert!((1..12).contains(&asked), "{asked}");
+    bed.same(&[ALL]).await;
     bed.same(&[
         "ALTER TABLE copy MODIFY amount VARCHAR(20)",
         "UPDATE copy SET amount = 'é; text'",
@@ -164,9 +179,10 @@ async fn types_are_kept_until_they_change(bed: &mut Testbed) {
     .await;
 }
 
-/// The server hangs while it has START TRANSACTION and the first statement, and then crashes.
+/// The server hangs while it has START TRANSACTION and the first statement, and then crashes. The write takes several
+/// steps, so it is not one of those that the router repeats as a whole.
 async fn a_transaction_that_never_reached_its_server_begins_again(bed: &mut Testbed) {
-    const UPDATE: &str = "UPDATE sample SET n = n + 1 WHERE id IN (1, 3)";
+    const UPDATE: &str = "UPDATE sample SET n = n + 1 WHERE id IN (1, 3) ORDER BY id LIMIT 2";
     bed.same(&[UPDATE]).await;
     run(&mut bed.whole, UPDATE).await;
     bed.servers[0].freeze();
