@@ -98,6 +98,8 @@ pub async fn run(
 /// Begins a transaction on another connection, after the first was lost before it had confirmed the beginning.
 async fn begin_again(worker: &Worker, state: &mut State, mut lost: Lease) -> Result<(), Failure> {
     let statements = std::mem::take(&mut lost.connection.deferred.statements);
+    // The idle connections to the same server are probably broken too.
+    drop(lost.place.bucket.take_stale(Instant::now(), Duration::ZERO));
     state.lease = Some(lost);
     let target = state.lease_target();
     state.lease = None;
