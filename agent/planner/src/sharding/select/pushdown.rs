@@ -30,6 +30,7 @@ use vt_sql::{
 use self::finished::Finished;
 use self::shape::{Form, Shape, can_run_in_a_shard};
 use super::columns::ColumnResolver;
+use super::instants::Instant;
 use super::listing::outermost_block;
 use super::needed_columns::needed;
 use super::scan::shards_by_set;
@@ -65,6 +66,7 @@ struct Pushdown<'s, 'a> {
     shape: Shape,
     unit: Unit<'s, 'a>,
     named: ColumnResolver<'s, 'a>,
+    instants: Vec<Instant<'a>>,
     /// The edits for all shards: remove keyspace qualifiers, which name no real schema, and preserve YEAR() results.
     unqualified: Splices,
     /// The client's GROUP BY expressions, each with the index of its column among those that the shards send.
@@ -183,13 +185,15 @@ impl<'s, 'a> Pushdown<'s, 'a> {
         let mut unqualified = Splices::default();
         unqualify(statement, all, &mut unqualified);
         types::keep_years(statement, &mut unqualified);
+        let named = ColumnResolver { statement, all };
         Some(Pushdown {
             statement,
             all,
             block,
             shape,
             unit,
-            named: ColumnResolver { statement, all },
+            instants: Instant::all_of(&named, block),
+            named,
             unqualified,
             keys: Vec::new(),
             finished: None,
@@ -335,6 +339,21 @@ impl<'s, 'a> Pushdown<'s, 'a> {
     fn replace(&self, node: NodeId, with: Vec<u8>) {
         let span = self.statement.tree.span(node);
         self.splices.borrow_mut().replace(span, with);
+    }
+
+    /// What a shard computes for an expression that is an [`Instant`], and its type.
+    fn instant(&self, node: NodeId) -> Option<(Vec<u8>, Column)> {
+        let instant = self.instants.iter().find(|it| it.node == node)?;
+        let name = self.named.text_of(instant.table, instant.column);
+        Some((Instant::in_shard(&name), instant.as_column()))
+    }
+
+    /// The name of the column that the shards send for it, if they send each row's columns.
+    fn instant_column(&self, node: NodeId) -> Option<Vec<u8>> {
+        let (text, column) = self
+            .instant(node)
+            .filter(|_| self.shape.form == Form::Rows)?;
+        Some(name_of(self.partial(node, text, Some(column))))
     }
 
     /// Adds a column computed from `node` to those that the shards send, unless it is there already. Returns its index.

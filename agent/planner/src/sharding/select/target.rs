@@ -11,6 +11,8 @@ use vt_sql::{
 use super::dependent_columns::put_dependents;
 use super::pushdown::push_down;
 
+use super::columns::ColumnResolver;
+use super::instants::{self, Instant};
 use super::union_branches::UnionBranches;
 
 use super::workarounds::put_workarounds;
@@ -95,7 +97,8 @@ impl Target {
         (mut united, mut splices): (Vec<TableId>, Splices),
     ) -> Result<Splices, Refusal> {
         let grouped = united.clone();
-        let mut left_to_shards = Vec::new();
+        let resolver = ColumnResolver { statement, all };
+        let (mut left_to_shards, mut instants) = (Vec::new(), Vec::new());
         for table in all.iter().filter(|it| !grouped.contains(&it.id)) {
             let is_changed = statement.names.table(table.id).changes;
             let own = shard.filter(|_| is_changed).map(|shard| RoutedTable {
@@ -103,7 +106,9 @@ impl Target {
                 ..table.clone()
             });
             let table = own.as_ref().unwrap_or(table);
-            if let Some(conditions) = put(statement, table, self, &mut splices)? {
+            let own_instants = Instant::of_table(&resolver, table.id);
+            if let Some(conditions) = put(statement, (table, &own_instants), self, &mut splices)? {
+                instants.extend(own_instants);
                 united.push(table.id);
                 left_to_shards.extend(conditions);
             }
@@ -119,6 +124,7 @@ impl Target {
             put_locks(statement, all, &united, &mut splices);
         }
         unqualify(statement, all, &mut splices);
+        instants::put(&resolver, &instants, &mut splices);
         keep_names(statement.tree, statement.sql, &mut splices);
         for condition in left_to_shards {
             splices.overwrite(statement.tree.span(condition), "TRUE");
@@ -147,7 +153,7 @@ impl Target {
 /// Replaces a table by one shard's table or a union of shards. For a union, returns the conditions its branches apply.
 fn put(
     statement: &Statement<'_>,
-    table: &RoutedTable<'_>,
+    (table, instants): (&RoutedTable<'_>, &[Instant<'_>]),
     target: &Target,
     splices: &mut Splices,
 ) -> Result<Option<Vec<NodeId>>, Refusal> {
@@ -171,7 +177,7 @@ fn put(
         shards: table.shards.first().copied().into_iter().collect(),
         ..table.clone()
     });
-    let branches = UnionBranches::of(statement, copy.as_ref().unwrap_or(table))?;
+    let branches = UnionBranches::of(statement, copy.as_ref().unwrap_or(table), instants)?;
     splices.replace(statement.tree.span(node), branches.derived(target.set));
     Ok(Some(branches.needed.left_to_shards))
 }

@@ -7,12 +7,14 @@ use vt_sql::{
     syntax::{Literal, NodeId, NodeKind, names::Owner},
 };
 
+use super::instants::Instant;
 use super::needed_columns::{Needed, needed};
 use super::scan::{Scan, shards_by_set};
 use super::transfer::{ALL_ROWS, arrived, from_json, stored_list};
 use super::union_types;
+use crate::sharding::catalog::column::Column;
 use crate::sharding::context::Statement;
-use crate::sharding::plan::{Fetch, Part};
+use crate::sharding::plan::{Fetch, Part, encoding};
 use crate::sharding::refusal::Refusal;
 use crate::sharding::table::RoutedTable;
 use crate::sharding::table::identity::alias;
@@ -23,16 +25,42 @@ pub struct UnionBranches<'s, 'a> {
     table: &'s RoutedTable<'a>,
     scan: Scan<'s, 'a>,
     pub needed: Needed<'a>,
+    /// The further columns for [`Instant`]s, each with its expression.
+    instants: Vec<(Column, Vec<u8>)>,
 }
 
 impl<'s, 'a> UnionBranches<'s, 'a> {
-    pub fn of(statement: &'s Statement<'a>, table: &'s RoutedTable<'a>) -> Result<Self, Refusal> {
+    pub fn of(
+        statement: &'s Statement<'a>,
+        table: &'s RoutedTable<'a>,
+        instants: &[Instant<'_>],
+    ) -> Result<Self, Refusal> {
+        let with_value = |it: &Instant<'_>| {
+            (
+                it.as_column(),
+                Instant::in_shard(&quoted(it.column.name.as_bytes())),
+            )
+        };
+        let mut instants = Vec::from_iter(instants.iter().map(with_value));
+        instants.sort_by(|one, other| one.0.name.cmp(&other.0.name));
+        instants.dedup();
         Ok(UnionBranches {
             statement,
             table,
             scan: Scan::of(statement, table),
             needed: needed(statement, table)?,
+            instants,
         })
+    }
+
+    fn columns(&self) -> Vec<&Column> {
+        let instants = self.instants.iter().map(|it| &it.0);
+        self.needed
+            .columns
+            .iter()
+            .copied()
+            .chain(instants)
+            .collect()
     }
 
     fn branches(&self, list: &[u8], shards: &[usize], inline: bool) -> Vec<u8> {
@@ -49,7 +77,7 @@ impl<'s, 'a> UnionBranches<'s, 'a> {
 
     /// The derived table for replica set `set`, with placeholders for the rows fetched from other sets.
     pub fn derived(&self, set: usize) -> Text {
-        let columns = &self.needed.columns;
+        let columns = &self.columns();
         let known = self.table.reduction.known_rows.as_ref();
         let union = match known.filter(|it| it.columns.iter().eq(columns.iter().map(|it| &it.name)))
         {
@@ -63,11 +91,18 @@ impl<'s, 'a> UnionBranches<'s, 'a> {
     }
 
     fn union(&self, set: usize) -> Text {
-        let columns = &self.needed.columns;
-        let names: Vec<_> = columns
-            .iter()
-            .map(|it| quoted(it.name.as_bytes()))
-            .collect();
+        let columns = &self.columns();
+        let name = |column: &Column| quoted(column.name.as_bytes());
+        let instants = self.instants.iter();
+        let instants =
+            instants.map(|(column, value)| [&value[..], b" AS ", &name(column)].concat());
+        let names = Vec::from_iter(
+            self.needed
+                .columns
+                .iter()
+                .map(|it| name(it))
+                .chain(instants),
+        );
         let mut sets = shards_by_set(self.table);
         let mut union = Text::default();
         match sets.remove(&set) {
@@ -83,15 +118,16 @@ impl<'s, 'a> UnionBranches<'s, 'a> {
 
     /// Adds a fetch of the rows on another replica set, and returns its index.
     fn fetch(&self, set: usize, there: &[usize]) -> usize {
-        let row = stored_list(self.statement, &self.needed.columns);
+        let mut row = stored_list(self.statement, &self.needed.columns);
+        for (column, value) in &self.instants {
+            let value = encoding::select(column, &column.form, &String::from_utf8_lossy(value));
+            row.extend(format!(", {value}").into_bytes());
+        }
         let sql = [&self.branches(&row, there, false)[..], ALL_ROWS].concat();
         let schema = self.table.keyspace.shards[there[0]].schema.clone();
         let part = Part::new(set, schema, sql);
-        self.statement.fetch(Fetch::of_stored(
-            &self.table.name,
-            &self.needed.columns,
-            part,
-        ))
+        self.statement
+            .fetch(Fetch::of_stored(&self.table.name, &self.columns(), part))
     }
 }
 

@@ -16,7 +16,7 @@ impl Pushdown<'_, '_> {
     /// The UNION ALL of these shards' queries.
     pub fn branches(&self, shards: &[usize]) -> Vec<u8> {
         let mut tail = match &self.finished {
-            Some(finished) => self.shape.limit.map(|it| finished.first_rows(it)),
+            Some(finished) => self.shape.limit.map(|it| finished.first_rows(it, false)),
             None => self.first_rows_of_shard(),
         }
         .unwrap_or_default();
@@ -119,7 +119,10 @@ impl Pushdown<'_, '_> {
         let own = self.list().into_iter().map(|it| self.spliced(it, splices));
         let first = partials.len() - finished.sort_columns.len();
         let sorted = (first..).zip(&finished.sort_columns);
-        let sorted = sorted.map(|(index, it)| named(index, self.without_aliases(*it, splices)));
+        let sorted = sorted.map(|(index, it)| match &partials[index].text[..] {
+            [] => named(index, self.without_aliases(*it, splices)),
+            instant => named(index, instant.to_vec()),
+        });
         let list = own.chain(sorted).collect::<Vec<_>>().join(&b", "[..]);
         if self.shape.is_distinct {
             [b"DISTINCT ", &list[..]].concat()

@@ -19,17 +19,21 @@ use crate::sharding::route::whole_groups::is_same;
 
 #[derive(Default)]
 pub struct Finished {
-    /// Expressions of ORDER BY that the select list lacks. The shards send them as further columns.
+    /// Expressions of ORDER BY that the select list lacks. The shards send them as further columns, and likewise the
+    /// instant of each TIMESTAMP there.
     pub sort_columns: Vec<NodeId>,
-    /// The columns to sort by, and whether each is descending.
-    order: Vec<(usize, bool)>,
+    /// The columns to sort by in a shard and in a union of shards, and whether each is descending.
+    order: Vec<([usize; 2], bool)>,
 }
 
 impl Finished {
-    /// The ORDER BY and LIMIT clauses, using column positions, which are the same in a shard and in a union of shards.
-    pub fn first_rows(&self, limit: u64) -> Vec<u8> {
-        let keys = self.order.iter();
-        let keys = keys.map(|(index, it)| ((index + 1).to_string().into_bytes(), *it));
+    /// The ORDER BY and LIMIT clauses for a shard or a union of shards, using column positions.
+    pub fn first_rows(&self, limit: u64, is_union: bool) -> Vec<u8> {
+        let keys = self
+            .order
+            .iter()
+            .map(|(both, it)| (both[usize::from(is_union)], *it));
+        let keys = keys.map(|(index, it)| ((index + 1).to_string().into_bytes(), it));
         order_and_limit(keys.collect(), limit)
     }
 }
@@ -82,7 +86,23 @@ impl Pushdown<'_, '_> {
                     index
                 }
             };
-            finished.order.push((index, is_descending));
+            let mut in_union = index;
+            if let Some((text, column)) = self.instant(key).filter(|_| tree.function(key).is_none())
+            {
+                in_union = self.add_column(Some(column))?;
+                self.partials.borrow_mut()[in_union].text = text;
+                finished.sort_columns.push(key);
+                self.splices
+                    .borrow_mut()
+                    .overwrite(tree.span(node), name_of(in_union));
+            }
+            // A shard may have an index for the column. But its groups are in a temporary table, with local times.
+            let in_shard = if self.shape.form == Form::Groups {
+                in_union
+            } else {
+                index
+            };
+            finished.order.push(([in_shard, in_union], is_descending));
         }
         self.finished = Some(finished);
         Some(())

@@ -89,6 +89,10 @@ impl Pushdown<'_, '_> {
     fn put(&self, node: NodeId) -> Option<()> {
         let tree = self.statement.tree;
         let bare = tree.bare(node);
+        if let Some(name) = self.instant_column(bare) {
+            self.replace(bare, name);
+            return Some(());
+        }
         // Aliases and positions of select items stay as they are, except the alias of an average.
         if let Some(Owner::Item(item)) = self.owner(bare) {
             return self.put_alias_of_average(bare, self.value(item));

@@ -19,12 +19,15 @@ impl Pushdown<'_, '_> {
     /// The ORDER BY and LIMIT for a shard's query. `None` if the shard must send all its rows.
     pub fn first_rows_of_shard(&self) -> Option<Vec<u8>> {
         let limit = self.short_page.map(|it| it.0).or(self.shape.limit);
-        self.first_rows(&self.unqualified, limit)
+        self.first_rows(limit, |_, key| self.without_aliases(key, &self.unqualified))
     }
 
     /// The ORDER BY and LIMIT for the union of several shards, in terms of the columns that they send.
     pub fn first_rows_of_union(&self) -> Option<Vec<u8>> {
-        self.first_rows(&self.splices.borrow(), self.shape.limit)
+        self.first_rows(self.shape.limit, |node, key| {
+            let instant = self.instant_column(node);
+            instant.unwrap_or_else(|| self.without_aliases(key, &self.splices.borrow()))
+        })
     }
 
     /// The hint from [`order_index_hint`]. `None` if a condition might use a better index, or the client gave hints.
@@ -56,7 +59,12 @@ impl Pushdown<'_, '_> {
             .then(|| order_index_hint(self.statement, table, self.shape.limit?))?
     }
 
-    fn first_rows(&self, splices: &Splices, limit: Option<u64>) -> Option<Vec<u8>> {
+    /// `text` gets each expression of ORDER BY, and what it stands for.
+    fn first_rows(
+        &self,
+        limit: Option<u64>,
+        text: impl Fn(NodeId, NodeId) -> Vec<u8>,
+    ) -> Option<Vec<u8>> {
         let tree = self.statement.tree;
         let is_row_by_row = self.shape.form == Form::Rows && !self.shape.has_windows;
         let limit = limit.filter(|_| is_row_by_row)?;
@@ -65,7 +73,7 @@ impl Pushdown<'_, '_> {
             // Give up on a constant sort key, as a shard would read a number in ORDER BY as a position in its select
             // list.
             let is_number = matches!(tree.kind(key), NodeKind::Literal(_) | NodeKind::Prefix(_) if self.is_constant(key));
-            (!is_number && self.is_plain(key)).then(|| (self.without_aliases(key, splices), is_descending))
+            (!is_number && self.is_plain(key)).then(|| (text(tree.bare(node), key), is_descending))
         });
         Some(order_and_limit(keys.collect::<Option<_>>()?, limit))
     }

@@ -8,6 +8,8 @@ use crate::sharding::catalog::column::Column;
 use crate::sharding::context::Statement;
 use crate::sharding::plan::encoding::is_short;
 use crate::sharding::plan::shipment::Shipment;
+use crate::sharding::select::columns::ColumnResolver;
+use crate::sharding::select::instants::Instant;
 use crate::sharding::select::needed_columns::needed;
 use crate::sharding::select::scan::{Scan, shards_by_set};
 use crate::sharding::table::RoutedTable;
@@ -31,11 +33,16 @@ pub fn columns<'a>(
         |it: &&Column| is_short(it) || it.is_date() && !it.is_of_view && catalog.receives_dates();
     let pays =
         rows >= ROWS_MIN || shards_by_set(table).len() > 1 || catalog.key_limits().ignores_costs;
+    let resolver = ColumnResolver {
+        statement,
+        all: std::slice::from_ref(table),
+    };
     if statement.kind() != NodeKind::Query
         || table.is_copied
         || rows > ROWS_MAX
         || !pays
         || Scan::of(statement, table).locks()
+        || !Instant::of_table(&resolver, table.id).is_empty()
     {
         return Vec::new();
     }

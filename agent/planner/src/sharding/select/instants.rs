@@ -1,0 +1,163 @@
+//! Lets a query sort by the instant of a TIMESTAMP. A union of shards keeps only its local time, which repeats for an hour
+//! when daylight saving time ends. The shards would then cut a page in one order and the answering server in another,
+//! so that pages skip rows. Each shard therefore also sends the column's `UNIX_TIMESTAMP()`.
+
+use vt_sql::{
+    splice::Splices,
+    syntax::{
+        NodeId, NodeKind,
+        names::{Block, TableId},
+    },
+    value::Form,
+};
+
+use super::columns::ColumnResolver;
+use crate::sharding::catalog::column::Column;
+use crate::sharding::context::Statement;
+use crate::sharding::route::whole_groups::{group_keys, is_grouped, own_nodes, own_order};
+use crate::sharding::table::{RoutedTable, identity};
+
+/// An expression that needs the instant of a TIMESTAMP column: a key of ORDER BY, or `UNIX_TIMESTAMP(column)`.
+pub struct Instant<'a> {
+    pub node: NodeId,
+    pub table: TableId,
+    pub column: &'a Column,
+    /// The column's position in its table.
+    place: usize,
+    is_grouped: bool,
+}
+
+impl<'a> Instant<'a> {
+    /// Those of a block. With DISTINCT it has none, because it could not sort by a column that it does not return.
+    pub fn all_of(resolver: &ColumnResolver<'_, 'a>, block: &Block) -> Vec<Self> {
+        let Statement { tree, .. } = resolver.statement;
+        let mut columns = resolver
+            .all
+            .iter()
+            .flat_map(|it| it.columns(resolver.statement));
+        if resolver.statement.kind() != NodeKind::Query
+            || tree.is_distinct(block.node) != Some(false)
+            || !columns.any(|it| it.form == Form::Timestamp)
+        {
+            return Vec::new();
+        }
+        let (own, order) = (own_nodes(tree, block), own_order(tree, block));
+        let is_grouped = is_grouped(tree, &own);
+        let sorts = order.into_iter().flat_map(|it| tree.children(it));
+        let sorts = sorts.filter_map(|it| tree.children(it).next());
+        let sorts = sorts.filter_map(|it| Some((tree.bare(it), resolver.sorted(it, block)?)));
+        let list = tree.child(block.node, |it| it == NodeKind::SelectList);
+        let list = list.filter(|_| order.is_some() || block.query == tree.root());
+        let is_result = |node: &NodeId| {
+            let mut clauses = list.into_iter().chain(order);
+            !is_grouped && clauses.any(|it| tree.span(it).contains(tree.span(*node)))
+        };
+        let calls = own.into_iter().filter(is_result);
+        let calls = calls.filter_map(|it| Some((it, unix_time_of(resolver, it)?)));
+        let all = sorts.chain(calls).filter_map(|(node, (table, column))| {
+            let own = resolver.all.iter().find(|it| it.id == table)?;
+            let mut columns = own.columns(resolver.statement).iter();
+            Some(Instant {
+                node,
+                table,
+                column,
+                place: columns.position(|it| it.name == column.name)?,
+                is_grouped,
+            })
+        });
+        all.filter(|it| it.column.form == Form::Timestamp && block.tables.contains(&it.table))
+            .filter(|it| !is_grouped || it.is_one_in_a_group(resolver, block))
+            .collect()
+    }
+
+    /// Those that a union of the table's shards has to provide. None if a `*` could not be kept from returning them.
+    pub fn of_table(resolver: &ColumnResolver<'_, 'a>, table: TableId) -> Vec<Self> {
+        let names = resolver.statement.names;
+        let block = names.block(names.table(table).block);
+        let mut all = Self::all_of(resolver, block);
+        let can_list = || {
+            stars(resolver.statement, block)
+                .all(|it| resolver.columns_of(it, &block.tables).is_some())
+        };
+        all.retain(|it| it.table == table && can_list());
+        all
+    }
+
+    /// Whether GROUP BY has the column, or its table's key.
+    fn is_one_in_a_group(&self, resolver: &ColumnResolver<'_, '_>, block: &Block) -> bool {
+        let keys = group_keys(resolver.statement, block).unwrap_or_default();
+        let is_key = |name: &String| {
+            let mut columns = keys.iter().filter_map(|it| resolver.stored(*it));
+            columns.any(|it| it.0 == self.table && it.1.name.eq_ignore_ascii_case(name))
+        };
+        let is_identified = |table: &RoutedTable<'_>| {
+            let key = identity::columns(resolver.statement, table);
+            key.is_ok_and(|it| it.iter().all(is_key))
+        };
+        let mut tables = resolver.all.iter().filter(|it| it.id == self.table);
+        is_key(&self.column.name) || tables.any(is_identified)
+    }
+
+    /// The expression for a shard, in whose query the column has this name.
+    pub fn in_shard(name: &[u8]) -> Vec<u8> {
+        [b"UNIX_TIMESTAMP(", name, b")"].concat()
+    }
+
+    /// The type of that expression, under a name that is the same for all instants of one column.
+    pub fn as_column(&self) -> Column {
+        let digits = self.column.definition.matches(char::is_numeric).next();
+        let digits = digits.and_then(|it| it.parse::<u8>().ok());
+        let (kind, definition) = match digits {
+            Some(digits @ 1..) => ("decimal", format!("decimal({},{digits})", 11 + digits)),
+            _ => ("bigint", "bigint".to_owned()),
+        };
+        Column::of_type(&format!("vt instant {}", self.place), kind, &definition)
+    }
+}
+
+/// Makes the statement read these instants from their unions, and keeps each `*` from returning them.
+pub fn put(resolver: &ColumnResolver<'_, '_>, instants: &[Instant<'_>], splices: &mut Splices) {
+    let Statement { tree, names, .. } = resolver.statement;
+    for instant in instants {
+        let name = resolver.text_of(instant.table, &instant.as_column());
+        let text = if instant.is_grouped {
+            [b"MIN(", &name[..], b")"].concat()
+        } else {
+            name
+        };
+        splices.overwrite(tree.span(instant.node), text);
+        let block = names.block(names.table(instant.table).block);
+        for star in stars(resolver.statement, block) {
+            let columns = resolver.columns_of(star, &block.tables).unwrap_or_default();
+            if columns.iter().any(|it| it.0 == instant.table) && !splices.touch(tree.span(star)) {
+                let list = columns.iter().map(|it| resolver.text_of(it.0, it.1));
+                splices.replace(tree.span(star), Vec::from_iter(list).join(&b", "[..]));
+            }
+        }
+    }
+}
+
+fn stars<'t>(
+    statement: &'t Statement<'_>,
+    block: &Block,
+) -> impl Iterator<Item = NodeId> + use<'t> {
+    let tree = statement.tree;
+    let items = tree.items(block.node, NodeKind::SelectList);
+    items.filter(|it| tree.kind(*it) == NodeKind::Star)
+}
+
+/// The column in `UNIX_TIMESTAMP(column)`.
+fn unix_time_of<'a>(
+    resolver: &ColumnResolver<'_, 'a>,
+    call: NodeId,
+) -> Option<(TableId, &'a Column)> {
+    let Statement { tree, .. } = resolver.statement;
+    tree.function(call)?;
+    let (name, _) = resolver
+        .statement
+        .text(call)
+        .split_at_checked("UNIX_TIMESTAMP(".len())?;
+    name.eq_ignore_ascii_case(b"UNIX_TIMESTAMP(")
+        .then_some(())?;
+    resolver.stored(tree.children(call).last()?)
+}
