@@ -14,7 +14,7 @@ use vt_sql::{
 use self::prepare::Source;
 use crate::error::RouterError;
 use crate::observe::metrics::QueryKind;
-use crate::pool::settings::Untracked;
+use crate::pool::settings::{CLOCK, Untracked};
 use crate::rights;
 use crate::state::{TransactionEnd, Visibility};
 use crate::users::Needs;
@@ -65,7 +65,7 @@ pub fn analyse_classified(
         may_write: may_write(&first),
         needs: rights::needs(&first, sql).with(prepared.needs),
         traits: first.traits,
-        untracked: untracked(&first),
+        untracked: untracked(&first, sql),
         visibility: visibility(&first, sql),
         hides_collation: hides_collation(&first),
         schemas: prepared.schemas,
@@ -88,7 +88,11 @@ pub fn analyse_classified(
             analysis.needs = analysis.needs.with(rights::needs(&statement, sql));
             analysis.may_write |= may_write(&statement);
             analysis.traits |= statement.traits;
-            analysis.untracked = analysis.untracked.max(untracked(&statement));
+            analysis.untracked = match analysis.untracked.max(untracked(&statement, sql)) {
+                // Another statement of the text may release the clock again.
+                Untracked::Clock => Untracked::Variables,
+                other => other,
+            };
             analysis.visibility = analysis.visibility.max(visibility(&statement, sql));
             analysis.hides_collation |= hides_collation(&statement);
             analysis.uploads |= uploads(&statement);
@@ -288,15 +292,20 @@ fn uploads(statement: &Statement) -> bool {
     statement.kind == Kind::LoadData { local: true }
 }
 
-fn untracked(statement: &Statement) -> Untracked {
+fn untracked(statement: &Statement, sql: &[u8]) -> Untracked {
     let Kind::Set(assignments) = &statement.kind else {
         return Untracked::Nothing;
     };
     let of_session = assignments
         .iter()
         .filter(|assignment| assignment.scope == Scope::Session);
+    let clock = of_session.clone().rfind(|it| it.name == CLOCK);
+    let fixes_clock = clock
+        .map(|it| it.value.of(sql))
+        .is_some_and(|it| it != b"0" && !it.eq_ignore_ascii_case(b"DEFAULT"));
     of_session
         .map(|assignment| Untracked::by(&assignment.name))
+        .chain(fixes_clock.then_some(Untracked::Clock))
         .max()
         .unwrap_or_default()
 }

@@ -104,8 +104,6 @@ pub struct Pins {
     pub xa: Xa,
     /// The session has run LOCK TABLES, so it can use only the locked tables.
     pub has_table_locks: bool,
-    /// The session has run `SET timestamp`.
-    pub has_own_clock: bool,
     /// The temporary tables in sharded keyspaces. The planner cannot find them in `information_schema`.
     pub temporary_tables: Vec<Rc<TemporaryTable>>,
 }
@@ -174,6 +172,8 @@ pub struct State {
     pub keyspace_account: Option<Arc<User>>,
     /// The client has chosen which system variables the server reports (`session_track_system_variables`).
     pub chooses_reports: bool,
+    /// The time that the server has reported for the running statement's `SET timestamp`.
+    reported_clock: Option<Box<[u8]>>,
     pub status: ServerStatus,
     /// The last response was an error, which has no status flags, so the transaction may have committed or rolled back.
     pub may_have_ended: bool,
@@ -221,6 +221,7 @@ impl State {
             common: CommonState::default(),
             keyspace_account: None,
             chooses_reports: false,
+            reported_clock: None,
             status: ServerStatus::AUTOCOMMIT,
             may_have_ended: false,
             pins: Pins::default(),

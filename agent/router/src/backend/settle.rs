@@ -156,7 +156,8 @@ pub fn settle(
     {
         state.pins.state = had_state;
     }
-    if state.chooses_reports && state.note_autocommit() {
+    let has_set_clock = state.note_clock(request.untracked == Untracked::Clock);
+    if state.chooses_reports && state.note_autocommit() || has_set_clock {
         connection.settings = Rc::clone(&state.common.settings);
     }
     // If session state was lost with the connection, the next statement detects that.

@@ -161,9 +161,6 @@ impl Executor<'_> {
             );
         }
         if is_of_session(&statement.kind) && is_plain {
-            if let Some(is_own) = variables::sets_clock(statement, sql) {
-                self.state.pins.has_own_clock = is_own;
-            }
             return Ok(Planned::of(Route::Anywhere));
         }
         if let Some(query) = variables::as_query(statement, sql) {

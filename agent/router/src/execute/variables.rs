@@ -5,7 +5,6 @@ use vt_planner::sharding::{Plan, Refusal};
 use vt_sql::{Kind, LexOptions, Lexer, Scope, Statement, TokenKind, Traits, splice::quoted};
 
 use crate::catalog::StatementCatalog;
-use crate::pool::settings::CLOCK;
 
 /// Rewrites `SET @a = (SELECT ..), @b = 1` as `SELECT (SELECT ..), 1 INTO @a, @b`. `None` for any other SET.
 pub fn as_query(statement: &Statement, sql: &[u8]) -> Option<Vec<u8>> {
@@ -27,19 +26,6 @@ pub fn as_query(statement: &Statement, sql: &[u8]) -> Option<Vec<u8>> {
         ]
         .concat(),
     )
-}
-
-/// Whether `SET timestamp` fixes the session's clock (true) or releases it (false). `None` for other statements.
-pub fn sets_clock(statement: &Statement, sql: &[u8]) -> Option<bool> {
-    let Kind::Set(all) = &statement.kind else {
-        return None;
-    };
-    let value = all
-        .iter()
-        .rfind(|it| it.scope == Scope::Session && it.name == CLOCK)?
-        .value
-        .of(sql);
-    Some(value != b"0" && !value.eq_ignore_ascii_case(b"DEFAULT"))
 }
 
 /// Whether a CREATE TRIGGER uses a user variable. Its traits do not cover the trigger's body.

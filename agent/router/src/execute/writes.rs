@@ -38,9 +38,9 @@ impl Executor<'_> {
         }
     }
 
-    /// Gives all statements of `write` the same NOW(), that of the router's clock.
+    /// Gives all statements of `write` the same NOW(): that of the router's clock, unless the session has set one.
     pub(super) async fn at_one_time<T>(&mut self, write: impl AsyncFnOnce(&mut Self) -> T) -> T {
-        if self.state.pins.has_own_clock {
+        if self.state.setting(CLOCK).is_some() {
             return write(self).await;
         }
         let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();

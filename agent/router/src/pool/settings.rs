@@ -10,11 +10,12 @@ use vt_wire::collation;
 pub type Settings = BTreeMap<Vec<u8>, Vec<u8>>;
 
 /// The variable that fixes NOW(). The router sets it for multi-step writes, too often to undo by a connection reset.
+/// A server also reports a time after `SET timestamp = DEFAULT`, so only the statement tells whether the clock is fixed.
 pub const CLOCK: &[u8] = b"timestamp";
 
 /// The variables that the server is asked to track, sorted. `*` would also report every statement's id. A session that
 /// sets any other variable is pinned to its connection.
-const TRACKED: [&str; 89] = [
+const TRACKED: [&str; 90] = [
     "auto_increment_increment",
     "auto_increment_offset",
     "autocommit",
@@ -96,6 +97,7 @@ const TRACKED: [&str; 89] = [
     "sql_warnings",
     "terminology_use_previous",
     "time_zone",
+    "timestamp",
     "tmp_table_size",
     "transaction_isolation",
     "transaction_read_only",
@@ -127,6 +129,8 @@ pub enum Untracked {
     #[default]
     Nothing,
     Variables,
+    /// The statement fixes the clock, and perhaps sets other variables.
+    Clock,
     /// The statement sets `session_track_system_variables`, and perhaps other variables.
     Reports,
 }
@@ -137,7 +141,7 @@ impl Untracked {
     pub fn by(name: &[u8]) -> Self {
         match name {
             b"session_track_system_variables" => Self::Reports,
-            name if is_tracked(name) => Self::Nothing,
+            name if is_tracked(name) && name != CLOCK => Self::Nothing,
             _ => Self::Variables,
         }
     }
@@ -286,7 +290,7 @@ mod tests {
     #[test]
     fn untracked_variables_and_values_with_backslashes_cannot_be_replayed() {
         assert!(TRACKED.is_sorted());
-        assert!(is_tracked(b"sql_mode") && !is_tracked(b"timestamp"));
+        assert!(is_tracked(b"sql_mode") && !is_tracked(b"rand_seed1"));
         assert_eq!(Untracked::by(b"time_zone"), Untracked::Nothing);
         assert_eq!(Untracked::by(b"timestamp"), Untracked::Variables);
         let reports = Untracked::by(b"session_track_system_variables");

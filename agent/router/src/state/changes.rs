@@ -10,7 +10,7 @@ use vt_sql::ClientCharset;
 use vt_wire::session_track::{SessionChange, SessionChanges};
 
 use super::{State, Written};
-use crate::pool::settings::{Settings, is_replayable, is_told, is_tracked};
+use crate::pool::settings::{CLOCK, Settings, is_replayable, is_told, is_tracked};
 
 impl State {
     /// Records the session state changes in an OK packet. Returns whether any setting changed.
@@ -37,6 +37,10 @@ impl State {
                 continue;
             }
             match name {
+                CLOCK => {
+                    (self.pins.state, self.reported_clock) = (true, Some(value.into()));
+                    continue;
+                }
                 b"sql_mode" => self.common.lex = self.common.lex.with_sql_mode(value),
                 b"character_set_client" => {
                     self.common.lex.charset = ClientCharset::from_name(value)
@@ -60,6 +64,19 @@ impl State {
             self.common.settings = Rc::new(settings);
         }
         has_changed
+    }
+
+    /// Makes the time of a `SET timestamp` a setting, which the session's other connections get too, or removes that
+    /// setting if the statement did not fix the clock. Returns whether there was such a statement.
+    #[inline]
+    pub fn note_clock(&mut self, is_fixed: bool) -> bool {
+        let Some(time) = self.reported_clock.take() else {
+            return false;
+        };
+        let settings = Rc::make_mut(&mut self.common.settings);
+        settings.remove(CLOCK);
+        settings.extend(is_fixed.then(|| (CLOCK.to_vec(), time.into_vec())));
+        true
     }
 
     /// Updates the `autocommit` setting from the status flags, because a client that chooses its tracked variables may

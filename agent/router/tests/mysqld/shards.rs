@@ -10,6 +10,7 @@ mod round_trips;
 mod routing;
 mod sizes;
 mod targets;
+mod times;
 mod values;
 
 use std::sync::Arc;
@@ -169,6 +170,8 @@ async fn a_multi_shard_commit_checks_every_participant_before_committing_any() {
 #[tokio::test]
 async fn shard_targets_routing_rules_and_sequences_work_in_any_keyspace() {
     let mut bed = Testbed::start().await;
+    times::pages_keep_their_order_in_the_hour_that_repeats(&mut bed).await;
+    times::set_timestamp_applies_to_all_replica_sets(&mut bed).await;
     round_trips::are_saved_without_changing_results(&mut bed).await;
     targets::choose_shards(&mut bed).await;
     targets::do_without_a_database(&mut bed).await;

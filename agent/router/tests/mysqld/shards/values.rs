@@ -5,6 +5,7 @@ use mysql_async::prelude::Queryable;
 use mysql_async::{Conn, Params, Row, Value};
 use vt_judge::samples::{SESSION, Samples};
 
+use super::times::add_time_zone;
 use super::{Testbed, number, run};
 
 const SETTINGS: [&str; 10] = [
@@ -200,13 +201,7 @@ pub async fn become_what_their_column_makes_of_them(bed: &mut Testbed) {
 }
 
 pub async fn are_refused_by_name_where_they_would_change(bed: &mut Testbed) {
-    // A zone whose clocks go back an hour at 1,000,000,000 s.
-    let zone = "INSERT INTO mysql.time_zone VALUES (1, 'N'); INSERT INTO mysql.time_zone_name VALUES ('Twice', 1); \
-        INSERT INTO mysql.time_zone_transition_type VALUES (1, 0, 7200, 1, 'S'), (1, 1, 3600, 0, 'W'); \
-        INSERT INTO mysql.time_zone_transition VALUES (1, 1, 0), (1, 1000000000, 1)";
-    for server in &bed.servers {
-        server.admin().await.query_drop(zone).await.unwrap();
-    }
+    add_time_zone(bed).await;
     each(bed, &[SESSION, "CREATE TABLE sample (id BIGINT PRIMARY KEY, day DATE, seen TIMESTAMP NULL, doc JSON, b BLOB)"]).await;
     for (column, value, setting) in [
         ("day", "'2020-00-01'", "SET sql_mode = 'NO_ZERO_IN_DATE'"),
