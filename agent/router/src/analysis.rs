@@ -65,7 +65,7 @@ pub fn analyse_classified(
         may_write: may_write(&first),
         needs: rights::needs(&first, sql).with(prepared.needs),
         traits: first.traits,
-        untracked: untracked(&first, sql),
+        untracked: untracked(&first),
         visibility: visibility(&first, sql),
         hides_collation: hides_collation(&first),
         schemas: prepared.schemas,
@@ -76,6 +76,7 @@ pub fn analyse_classified(
         first,
     };
     add_schemas(&mut analysis.schemas, &analysis.first, sql);
+    let mut is_clock_fixed = fixes_clock(&analysis.first, sql);
     if analysis.first.rest.is_some() {
         check_alone(plan)?;
         check_reading(&analysis.first, sql, options)?;
@@ -88,11 +89,8 @@ pub fn analyse_classified(
             analysis.needs = analysis.needs.with(rights::needs(&statement, sql));
             analysis.may_write |= may_write(&statement);
             analysis.traits |= statement.traits;
-            analysis.untracked = match analysis.untracked.max(untracked(&statement, sql)) {
-                // Another statement of the text may release the clock again.
-                Untracked::Clock => Untracked::Variables,
-                other => other,
-            };
+            analysis.untracked = analysis.untracked.max(untracked(&statement));
+            is_clock_fixed = fixes_clock(&statement, sql).or(is_clock_fixed);
             analysis.visibility = analysis.visibility.max(visibility(&statement, sql));
             analysis.hides_collation |= hides_collation(&statement);
             analysis.uploads |= uploads(&statement);
@@ -109,6 +107,9 @@ pub fn analyse_classified(
             analysis.schemas.extend(prepared.schemas);
             analysis.prepares_variable |= prepared.variable;
         }
+    }
+    if is_clock_fixed == Some(true) {
+        analysis.untracked = analysis.untracked.max(Untracked::Clock);
     }
     if matches!(analysis.first.kind, Kind::Show(Show::Status)) && analysis.first.rest.is_none() {
         analysis.traits |= Traits::STATUS;
@@ -292,22 +293,24 @@ fn uploads(statement: &Statement) -> bool {
     statement.kind == Kind::LoadData { local: true }
 }
 
-fn untracked(statement: &Statement, sql: &[u8]) -> Untracked {
-    let Kind::Set(assignments) = &statement.kind else {
-        return Untracked::Nothing;
+fn untracked(statement: &Statement) -> Untracked {
+    let all = session_assignments(statement).map(|it| Untracked::by(&it.name));
+    all.max().unwrap_or_default()
+}
+
+/// Whether `SET timestamp` fixes the session's clock, or releases it. `None` for other statements.
+fn fixes_clock(statement: &Statement, sql: &[u8]) -> Option<bool> {
+    let clock = session_assignments(statement).rfind(|it| it.name == CLOCK)?;
+    let value = clock.value.of(sql);
+    Some(!value.iter().all(|it| b"0.".contains(it)) && !value.eq_ignore_ascii_case(b"DEFAULT"))
+}
+
+fn session_assignments(statement: &Statement) -> impl DoubleEndedIterator<Item = &Assignment> {
+    let all = match &statement.kind {
+        Kind::Set(assignments) => &assignments[..],
+        _ => &[],
     };
-    let of_session = assignments
-        .iter()
-        .filter(|assignment| assignment.scope == Scope::Session);
-    let clock = of_session.clone().rfind(|it| it.name == CLOCK);
-    let fixes_clock = clock
-        .map(|it| it.value.of(sql))
-        .is_some_and(|it| it != b"0" && !it.eq_ignore_ascii_case(b"DEFAULT"));
-    of_session
-        .map(|assignment| Untracked::by(&assignment.name))
-        .chain(fixes_clock.then_some(Untracked::Clock))
-        .max()
-        .unwrap_or_default()
+    all.iter().filter(|it| it.scope == Scope::Session)
 }
 
 fn visibility(statement: &Statement, sql: &[u8]) -> Visibility {
