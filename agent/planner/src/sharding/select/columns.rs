@@ -102,15 +102,20 @@ impl<'a> ColumnResolver<'_, 'a> {
                 | ColumnKind::FixedBinary(_)
                 | ColumnKind::Bit
         );
-        let is_key = |name: &String| {
-            keys.iter()
-                .filter_map(|it| self.stored(*it))
-                .any(|it| it.0 == table && it.1.name.eq_ignore_ascii_case(name))
-        };
-        let used = self.all.iter().find(|it| changes && it.id == table);
-        used.is_some_and(|it| {
-            identity::columns(self.statement, it).is_ok_and(|it| it.iter().all(is_key))
-        })
+        changes && self.has_row_key(keys, table)
+    }
+
+    /// Whether one of the expressions is this column of the table.
+    pub fn has_column(&self, nodes: &[NodeId], table: TableId, name: &str) -> bool {
+        let mut columns = nodes.iter().filter_map(|it| self.stored(*it));
+        columns.any(|it| it.0 == table && it.1.name.eq_ignore_ascii_case(name))
+    }
+
+    /// Whether the expressions include all columns that identify a row of the table.
+    pub fn has_row_key(&self, nodes: &[NodeId], table: TableId) -> bool {
+        let used = self.all.iter().find(|it| it.id == table);
+        let key = used.and_then(|it| identity::columns(self.statement, it).ok());
+        key.is_some_and(|key| key.iter().all(|it| self.has_column(nodes, table, it)))
     }
 
     /// The stored column that an ORDER BY expression refers to. The expression may be a position in the select list.

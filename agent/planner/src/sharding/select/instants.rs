@@ -15,7 +15,6 @@ use super::columns::ColumnResolver;
 use crate::sharding::catalog::column::Column;
 use crate::sharding::context::Statement;
 use crate::sharding::route::whole_groups::{group_keys, is_grouped, own_nodes, own_order};
-use crate::sharding::table::{RoutedTable, identity};
 
 /// An expression that needs the instant of a TIMESTAMP column: a key of ORDER BY, or `UNIX_TIMESTAMP(column)`.
 pub struct Instant<'a> {
@@ -86,16 +85,8 @@ impl<'a> Instant<'a> {
     /// Whether GROUP BY has the column, or its table's key.
     fn is_one_in_a_group(&self, resolver: &ColumnResolver<'_, '_>, block: &Block) -> bool {
         let keys = group_keys(resolver.statement, block).unwrap_or_default();
-        let is_key = |name: &String| {
-            let mut columns = keys.iter().filter_map(|it| resolver.stored(*it));
-            columns.any(|it| it.0 == self.table && it.1.name.eq_ignore_ascii_case(name))
-        };
-        let is_identified = |table: &RoutedTable<'_>| {
-            let key = identity::columns(resolver.statement, table);
-            key.is_ok_and(|it| it.iter().all(is_key))
-        };
-        let mut tables = resolver.all.iter().filter(|it| it.id == self.table);
-        is_key(&self.column.name) || tables.any(is_identified)
+        resolver.has_column(&keys, self.table, &self.column.name)
+            || resolver.has_row_key(&keys, self.table)
     }
 
     /// The expression for a shard, in whose query the column has this name.
@@ -105,13 +96,18 @@ impl<'a> Instant<'a> {
 
     /// The type of that expression, under a name that is the same for all instants of one column.
     pub fn as_column(&self) -> Column {
-        let digits = self.column.definition.matches(char::is_numeric).next();
+        Self::type_for(self.column, &format!("vt instant {}", self.place))
+    }
+
+    /// The type of a TIMESTAMP column's instant, under this name.
+    pub fn type_for(column: &Column, name: &str) -> Column {
+        let digits = column.definition.matches(char::is_numeric).next();
         let digits = digits.and_then(|it| it.parse::<u8>().ok());
         let (kind, definition) = match digits {
             Some(digits @ 1..) => ("decimal", format!("decimal({},{digits})", 11 + digits)),
             _ => ("bigint", "bigint".to_owned()),
         };
-        Column::of_type(&format!("vt instant {}", self.place), kind, &definition)
+        Column::of_type(name, kind, &definition)
     }
 }
 

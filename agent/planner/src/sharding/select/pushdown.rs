@@ -14,6 +14,7 @@ mod source;
 mod split;
 mod subquery;
 mod tail;
+mod timestamps;
 mod types;
 
 use std::cell::RefCell;
@@ -339,21 +340,6 @@ impl<'s, 'a> Pushdown<'s, 'a> {
     fn replace(&self, node: NodeId, with: Vec<u8>) {
         let span = self.statement.tree.span(node);
         self.splices.borrow_mut().replace(span, with);
-    }
-
-    /// What a shard computes for an expression that is an [`Instant`], and its type.
-    fn instant(&self, node: NodeId) -> Option<(Vec<u8>, Column)> {
-        let instant = self.instants.iter().find(|it| it.node == node)?;
-        let name = self.named.text_of(instant.table, instant.column);
-        Some((Instant::in_shard(&name), instant.as_column()))
-    }
-
-    /// The name of the column that the shards send for it, if they send each row's columns.
-    fn instant_column(&self, node: NodeId) -> Option<Vec<u8>> {
-        let (text, column) = self
-            .instant(node)
-            .filter(|_| self.shape.form == Form::Rows)?;
-        Some(name_of(self.partial(node, text, Some(column))))
     }
 
     /// Adds a column computed from `node` to those that the shards send, unless it is there already. Returns its index.

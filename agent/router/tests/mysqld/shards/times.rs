@@ -30,6 +30,20 @@ pub async fn set_timestamp_applies_to_all_replica_sets(bed: &mut Testbed) {
     .await;
     let recent = "SELECT COUNT(DISTINCT seen) FROM sample WHERE seen > '2025-01-01'";
     assert_eq!(number(&mut bed.spread, recent).await, 2);
+    // Only in an unsharded database does the router pass several statements on as one text.
+    run(&mut bed.spread, "USE shop").await;
+    for (set, is_fixed) in [
+        ("DO 0; SET timestamp = 1600000000; DO 0", true),
+        ("SET timestamp = 1600000000; SET timestamp = 0.0", false),
+    ] {
+        run(&mut bed.spread, set).await;
+        for id in [1, 4] {
+            let now = format!("SELECT UNIX_TIMESTAMP() FROM spread.sample WHERE id = {id}");
+            let now = number(&mut bed.spread, &now).await;
+            assert_eq!(now == 1_600_000_000, is_fixed, "{set}, row {id}");
+        }
+    }
+    run(&mut bed.spread, "USE spread").await;
     bed.same(&["DROP TABLE sample"]).await;
     // SET timestamp has pinned both sessions to their connections.
     for session in [&mut bed.spread, &mut bed.whole] {
@@ -75,14 +89,25 @@ pub async fn pages_keep_their_order_in_the_hour_that_repeats(bed: &mut Testbed) 
         "SELECT *, NOW() > 0 FROM sample WHERE id > 0 ORDER BY seen LIMIT",
         "SELECT s.*, p.name FROM sample s LEFT JOIN copy p ON p.id = s.id ORDER BY s.seen LIMIT",
         "SELECT * FROM sample s JOIN copy p ON p.id = s.n ORDER BY s.seen DESC LIMIT",
+        "SELECT id FROM (SELECT id, seen AS s FROM sample) AS d ORDER BY s LIMIT",
+        "WITH d AS (SELECT * FROM sample) SELECT * FROM d ORDER BY seen DESC LIMIT",
+        "SELECT DISTINCT * FROM sample ORDER BY seen LIMIT",
         "SELECT s.id, COUNT(*) FROM sample s JOIN copy p ON p.id >= s.n GROUP BY s.id ORDER BY s.seen LIMIT",
         "SELECT id, COUNT(*) FROM sample GROUP BY id ORDER BY seen LIMIT",
+        "SELECT b.id FROM sample a STRAIGHT_JOIN sample b ON b.id = a.id ORDER BY b.seen LIMIT",
+        "SELECT b.id FROM sample a LEFT JOIN sample b ON b.id = a.id ORDER BY b.seen LIMIT",
+        "SELECT b.id FROM sample a JOIN sample b ON b.id = a.id ORDER BY b.seen, a.n LIMIT",
     ] {
-        // One server sorts groups by their local times too, but at least in the same way for each page.
+        // From the first GROUP BY on, one server sorts by local times, in a temporary table.
         if select.contains("GROUP BY") {
             run(&mut bed.whole, "SET time_zone = '+00:00'").await;
         }
-        for (page, lock) in [("90, 20", ""), ("190, 100", ""), ("230, 5", " FOR UPDATE")] {
+        for (page, lock) in [
+            ("60, 5", ""),
+            ("90, 20", ""),
+            ("190, 100", ""),
+            ("230, 5", " FOR UPDATE"),
+        ] {
             let sql = format!("{select} {page}{lock}");
             let mut seen = Vec::new();
             for session in [&mut bed.spread, &mut bed.whole] {
@@ -94,6 +119,13 @@ pub async fn pages_keep_their_order_in_the_hour_that_repeats(bed: &mut Testbed) 
         }
     }
     assert!(wrong.is_empty(), "{wrong:#?}");
+    let mut times = Vec::new();
+    for offset in (0..400).step_by(20) {
+        let sql = format!("SELECT DISTINCT seen FROM sample ORDER BY seen LIMIT {offset}, 20");
+        times.extend(run(&mut bed.spread, &sql).await);
+    }
+    let all = "SELECT DISTINCT seen FROM sample ORDER BY seen + 0";
+    assert!(times == run(&mut bed.spread, all).await);
     bed.same(&["SET time_zone = '+00:00'", "DROP TABLE sample, copy"])
         .await;
 }

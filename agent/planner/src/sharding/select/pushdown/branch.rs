@@ -6,6 +6,7 @@ use vt_sql::{
     syntax::{NodeId, NodeKind},
 };
 
+use super::finished::SortColumn;
 use super::{Pushdown, name_of};
 use crate::sharding::context::Statement;
 use crate::sharding::plan::merged::SHARD_MARK;
@@ -16,7 +17,7 @@ impl Pushdown<'_, '_> {
     /// The UNION ALL of these shards' queries.
     pub fn branches(&self, shards: &[usize]) -> Vec<u8> {
         let mut tail = match &self.finished {
-            Some(finished) => self.shape.limit.map(|it| finished.first_rows(it, false)),
+            Some(finished) => self.shape.limit.map(|it| finished.first_rows_of_shard(it)),
             None => self.first_rows_of_shard(),
         }
         .unwrap_or_default();
@@ -77,6 +78,7 @@ impl Pushdown<'_, '_> {
             let name = qualified(&table.keyspace.shards[shard].schema, &table.name);
             splices.replace(path(self.statement, names.table(table.id).node), name);
         }
+        self.put_derived_instants(&mut splices);
         for &(table, definition) in self.unit.common_tables.iter().rev() {
             let part = |kind| {
                 let node = tree.child(definition, |it| it == kind);
@@ -119,9 +121,9 @@ impl Pushdown<'_, '_> {
         let own = self.list().into_iter().map(|it| self.spliced(it, splices));
         let first = partials.len() - finished.sort_columns.len();
         let sorted = (first..).zip(&finished.sort_columns);
-        let sorted = sorted.map(|(index, it)| match &partials[index].text[..] {
-            [] => named(index, self.without_aliases(*it, splices)),
-            instant => named(index, instant.to_vec()),
+        let sorted = sorted.map(|(index, it)| match it {
+            SortColumn::Expression(node) => named(index, self.without_aliases(*node, splices)),
+            SortColumn::Instant(text) => named(index, text.clone()),
         });
         let list = own.chain(sorted).collect::<Vec<_>>().join(&b", "[..]);
         if self.shape.is_distinct {

@@ -16,32 +16,72 @@ use super::{Partial, Pushdown, count, is_group_by, name_of, order_and_limit};
 use crate::sharding::catalog::column::{Column, ColumnKind};
 use crate::sharding::route::derived::{TableColumn, select_of, star_columns};
 use crate::sharding::route::whole_groups::is_same;
+use crate::sharding::select::instants::Instant;
+use crate::sharding::table::identity;
 
 #[derive(Default)]
 pub struct Finished {
-    /// Expressions of ORDER BY that the select list lacks. The shards send them as further columns, and likewise the
-    /// instant of each TIMESTAMP there.
-    pub sort_columns: Vec<NodeId>,
-    /// The columns to sort by in a shard and in a union of shards, and whether each is descending.
-    order: Vec<([usize; 2], bool)>,
+    /// The columns that the shards send after those of the select list.
+    pub sort_columns: Vec<SortColumn>,
+    /// The keys of ORDER BY in a shard, and whether each is descending.
+    order_in_shard: Vec<(Vec<u8>, bool)>,
+    /// The same in a union of shards.
+    order_in_union: Vec<(Vec<u8>, bool)>,
+}
+
+pub enum SortColumn {
+    /// An expression of ORDER BY that the select list lacks.
+    Expression(NodeId),
+    /// The SQL for the instant of a TIMESTAMP in ORDER BY.
+    Instant(Vec<u8>),
 }
 
 impl Finished {
-    /// The ORDER BY and LIMIT clauses for a shard or a union of shards, using column positions.
-    pub fn first_rows(&self, limit: u64, is_union: bool) -> Vec<u8> {
-        let keys = self
-            .order
-            .iter()
-            .map(|(both, it)| (both[usize::from(is_union)], *it));
-        let keys = keys.map(|(index, it)| ((index + 1).to_string().into_bytes(), it));
-        order_and_limit(keys.collect(), limit)
+    /// The ORDER BY and LIMIT clauses for a shard.
+    pub fn first_rows_of_shard(&self, limit: u64) -> Vec<u8> {
+        order_and_limit(self.order_in_shard.clone(), limit)
     }
+
+    /// The ORDER BY and LIMIT clauses for a union of shards.
+    pub fn first_rows_of_union(&self, limit: u64) -> Vec<u8> {
+        order_and_limit(self.order_in_union.clone(), limit)
+    }
+
+    fn sort_by(&mut self, in_shard: Vec<u8>, in_union: Vec<u8>, is_descending: bool) {
+        self.order_in_shard.push((in_shard, is_descending));
+        self.order_in_union.push((in_union, is_descending));
+    }
+}
+
+/// A column's position, as ORDER BY takes it.
+fn position(index: usize) -> Vec<u8> {
+    (index + 1).to_string().into_bytes()
 }
 
 /// A column of the select list.
 enum Listed {
     Item(NodeId),
     OfStar(TableColumn),
+}
+
+/// Whether the select list has the key of the block's one table, so that a shard has no duplicates to remove.
+fn lists_row_key(pushdown: &Pushdown<'_, '_>, listed: &[Listed]) -> bool {
+    let columns = Vec::from_iter(listed.iter().filter_map(|it| match it {
+        Listed::Item(item) => TableColumn::of(pushdown.statement, pushdown.value(*item)),
+        Listed::OfStar(column) => Some(column.clone()),
+    }));
+    let is_listed = |name: &String| {
+        columns
+            .iter()
+            .any(|it| it.name.eq_ignore_ascii_case(name.as_bytes()))
+    };
+    let mut tables = pushdown
+        .all
+        .iter()
+        .filter(|it| pushdown.block.tables == [it.id]);
+    tables.any(|it| {
+        identity::columns(pushdown.statement, it).is_ok_and(|it| it.iter().all(is_listed))
+    })
 }
 
 impl Pushdown<'_, '_> {
@@ -78,7 +118,7 @@ impl Pushdown<'_, '_> {
                         // With DISTINCT, an extra sort column would keep rows that should be duplicates.
                         None if self.shape.is_distinct => return None,
                         None => {
-                            finished.sort_columns.push(key);
+                            finished.sort_columns.push(SortColumn::Expression(key));
                             self.add_expression(key)?
                         }
                     };
@@ -86,26 +126,56 @@ impl Pushdown<'_, '_> {
                     index
                 }
             };
-            let mut in_union = index;
-            if let Some((text, column)) = self.instant(key).filter(|_| tree.function(key).is_none())
-            {
-                in_union = self.add_column(Some(column))?;
-                self.partials.borrow_mut()[in_union].text = text;
-                finished.sort_columns.push(key);
-                self.splices
-                    .borrow_mut()
-                    .overwrite(tree.span(node), name_of(in_union));
-            }
-            // A shard may have an index for the column. But its groups are in a temporary table, with local times.
-            let in_shard = if self.shape.form == Form::Groups {
-                in_union
-            } else {
-                index
-            };
-            finished.order.push(([in_shard, in_union], is_descending));
+            let (in_shard, in_union) = self.put_sort_key(node, index, &listed, &mut finished)?;
+            finished.sort_by(in_shard, in_union, is_descending);
         }
         self.finished = Some(finished);
         Some(())
+    }
+
+    /// What a shard and a union sort by for a key of ORDER BY, which is in the column `index`. Only for a TIMESTAMP is
+    /// that more than the column: see [`super::timestamps`].
+    fn put_sort_key(
+        &self,
+        node: NodeId,
+        index: usize,
+        listed: &[Listed],
+        finished: &mut Finished,
+    ) -> Option<(Vec<u8>, Vec<u8>)> {
+        let tree = self.statement.tree;
+        let key = tree.bare(node);
+        let in_answer = |text| self.splices.borrow_mut().overwrite(tree.span(node), text);
+        let is_distinct = self.shape.form == Form::Distinct && self.block.tables.len() == 1;
+        let instant = match self.sorted_timestamp(key).filter(|_| is_distinct) {
+            Some((source, column)) if lists_row_key(self, listed) => {
+                let name = source.text(self.statement);
+                Some((Instant::in_shard(&name), Instant::type_for(column, "")))
+            }
+            // DISTINCT may take two instants for one value, so everyone sorts by local time.
+            Some((source, _)) => {
+                let local = |name: &[u8]| [name, b" + 0"].concat();
+                in_answer(local(&name_of(index)));
+                return Some((local(&source.text(self.statement)), local(&name_of(index))));
+            }
+            None => self.instant(key).filter(|_| tree.function(key).is_none()),
+        };
+        let Some((text, column)) = instant else {
+            return Some((position(index), position(index)));
+        };
+        let added = self.add_column(Some(column))?;
+        finished.sort_columns.push(SortColumn::Instant(text));
+        in_answer(if is_distinct {
+            // Without ANY_VALUE, MySQL refuses to sort distinct rows by a column that they lack.
+            [b"ANY_VALUE(", &name_of(added)[..], b")"].concat()
+        } else {
+            name_of(added)
+        });
+        let in_shard = if self.sorts_in_temporary_table() {
+            added
+        } else {
+            index
+        };
+        Some((position(in_shard), position(added)))
     }
 
     fn put_list(&self) -> Option<Vec<Listed>> {

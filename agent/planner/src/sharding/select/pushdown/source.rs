@@ -214,7 +214,7 @@ impl Pushdown<'_, '_> {
     /// The union of a replica set's shards with ORDER BY and LIMIT applied again. `None` if no limit applies.
     fn first_rows_of_set(&self, union: &[u8], columns: &[&Column]) -> Option<Vec<u8>> {
         let tail = match &self.finished {
-            Some(finished) => finished.first_rows(self.shape.limit?, true),
+            Some(finished) => finished.first_rows_of_union(self.shape.limit?),
             None => self.first_rows_of_union()?,
         };
         let head: &[u8] = if self.shape.is_distinct {

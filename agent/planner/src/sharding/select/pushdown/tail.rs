@@ -19,7 +19,10 @@ impl Pushdown<'_, '_> {
     /// The ORDER BY and LIMIT for a shard's query. `None` if the shard must send all its rows.
     pub fn first_rows_of_shard(&self) -> Option<Vec<u8>> {
         let limit = self.short_page.map(|it| it.0).or(self.shape.limit);
-        self.first_rows(limit, |_, key| self.without_aliases(key, &self.unqualified))
+        self.first_rows(limit, |node, key| match self.instant_of_row(node) {
+            Some((instant, _)) if self.sorts_in_temporary_table() => instant,
+            _ => self.without_aliases(key, &self.unqualified),
+        })
     }
 
     /// The ORDER BY and LIMIT for the union of several shards, in terms of the columns that they send.
@@ -79,7 +82,7 @@ impl Pushdown<'_, '_> {
     }
 
     /// The expression that a position or an alias in ORDER BY stands for.
-    fn sort_key(&self, node: NodeId) -> Option<NodeId> {
+    pub fn sort_key(&self, node: NodeId) -> Option<NodeId> {
         let (tree, list) = (self.statement.tree, self.list());
         match (tree.kind(node), self.owner(node)) {
             (NodeKind::Literal(Literal::Number), _) => {
