@@ -14,8 +14,10 @@ pub mod old_server;
 pub mod receiver;
 pub mod schemas;
 pub mod semisync;
+pub mod senders;
 pub mod source;
 pub mod status;
+pub mod thread_activity;
 pub mod users;
 
 #[cfg(test)]

@@ -16,6 +16,7 @@ pub mod rows;
 pub mod sharded;
 pub mod soak;
 pub mod stage;
+pub mod starve;
 pub mod step;
 pub mod testbed;
 pub mod timeline;

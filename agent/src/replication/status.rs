@@ -9,7 +9,12 @@ use vt_proto::{gtid::GtidSet, report::ThreadState, topology::Endpoint};
 
 use vt_proto::atomic_commit::Xid;
 
-use super::{holders, old_server, receiver::Receiver, schemas::KeptSchemas};
+use super::{
+    holders, old_server,
+    receiver::Receiver,
+    schemas::KeptSchemas,
+    senders::{ACKER_THREADS, Senders},
+};
 use crate::mysqld::prepared;
 use crate::mysqld::{
     IS_CLIENT,
@@ -74,11 +79,6 @@ pub(super) const APP_TRANSACTIONS: &str = "performance_schema.events_transaction
      JOIN performance_schema.threads USING (thread_id) WHERE state = 'ACTIVE' AND autocommit = 'NO' \
      AND NOT xa_state <=> 'PREPARED'";
 
-/// Selects the newest semi-sync replica's connection, known by a user variable that it sets before it reads the log.
-const NEWEST_ACKER: &str = "SELECT MAX(processlist_id) FROM performance_schema.threads \
-     JOIN performance_schema.user_variables_by_thread USING (thread_id) \
-     WHERE processlist_command LIKE 'Binlog Dump%' AND variable_name = 'rpl_semi_sync_replica' AND variable_value = '1'";
-
 /// The ages in microseconds of the last heartbeat, of the last event, and of the commit of the oldest transaction being
 /// applied. MySQL's zero timestamp means never.
 const AGES: &str = "SELECT \
@@ -118,6 +118,7 @@ impl Stream {
 pub struct PreviousPoll {
     stream: Stream,
     receiver: Receiver,
+    pub senders: Senders,
     pub schemas: KeptSchemas,
     /// The number of open connections, and `max_connections`.
     pub connections: (u32, u32),
@@ -173,6 +174,8 @@ pub async fn observe(
             channel.heartbeat_age_ms = youngest(channel.heartbeat_age_ms, received_ms);
         }
     }
+    let waiting_at = (counters.0 > 0).then_some(&executed);
+    known.senders.look(conn, waiting_at).await;
     let newest_acker = if interest.ackers {
         newest_acker(conn).await?
     } else {
@@ -308,8 +311,10 @@ fn youngest(one: Option<u64>, other: Option<u64>) -> Option<u64> {
     one.into_iter().chain(other).min()
 }
 
+/// The connection id of the semi-sync replica that connected last.
 async fn newest_acker(conn: &mut AdminConn) -> Result<Option<u64>, StatusError> {
-    let rows: Vec<Option<u64>> = conn.rows(NEWEST_ACKER).await?;
+    let query = format!("SELECT MAX(processlist_id) FROM {ACKER_THREADS}");
+    let rows: Vec<Option<u64>> = conn.rows(&query).await?;
     Ok(rows.into_iter().next().flatten())
 }
 

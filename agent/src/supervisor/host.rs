@@ -323,6 +323,7 @@ impl Host {
             Ok(server) => {
                 self.unanswered = None;
                 observed.server = Some(server);
+                observed.starved = self.known.senders.is_busy();
                 let socket = self.layout.socket();
                 observed.users = self.users.look(life, &socket, &self.credentials);
                 let admin = &self.credentials.admin;

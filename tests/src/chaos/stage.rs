@@ -16,6 +16,7 @@ use super::{
     FRONT, HOSTS, KEYSPACE, REPLICA_SET, Set, alias, backups,
     files::MYSQLD_PORT,
     prepared::Prepared,
+    starve::StarvedThreads,
     step::{Load, ScenarioStep, Who},
     testbed::{EVERYTHING, PATIENCE, Testbed, primary},
 };
@@ -219,6 +220,7 @@ impl<'a> Stage<'a> {
                 Ok(())
             }
             ScenarioStep::Load(_, load) => self.load(number, load),
+            ScenarioStep::Starve(_, threads, ms) => self.starve(number, threads, ms).await,
             ScenarioStep::SlowDown(_, rate_kbit) => network::slow_down(number, rate_kbit),
             ScenarioStep::Prepare(_) => {
                 let login = self.bed.files.mysqld(number);
@@ -231,6 +233,12 @@ impl<'a> Stage<'a> {
             }
             _ => bail!("{step:?} is done to no host"),
         }
+    }
+
+    async fn starve(&mut self, number: usize, condition: &str, ms: u64) -> anyhow::Result<()> {
+        let threads = StarvedThreads::prepare(self.sql(number, &[]).await?, condition).await?;
+        self.tasks.spawn(threads.starve(ms));
+        Ok(())
     }
 
     /// Simulates a power loss: the host stops instantly, and restarts with a new boot id.

@@ -84,6 +84,9 @@ pub enum ScenarioStep {
     /// Runs statements on the host's mysqld with the applications' account, and keeps the session open.
     HoldAsClient(Who, &'static [&'static str]),
     Load(Who, Load),
+    /// Leaves the threads of the host's mysqld that meet a condition almost without CPU time for this long, in the
+    /// background.
+    Starve(Who, &'static str, u64),
     /// A client prepares an XA transaction and disconnects.
     Prepare(Who),
     /// Another client commits the prepared transaction; the step does not wait for the result.
@@ -163,6 +166,7 @@ impl ScenarioStep {
             | Self::Begin(who, _)
             | Self::Hold(who, _)
             | Self::HoldAsClient(who, _)
+            | Self::Starve(who, ..)
             | Self::Load(who, _) => Some(who),
             _ => None,
         }

@@ -87,7 +87,13 @@ pub fn cut_off(situation: &Situation<'_>, primary: &TabletAlias) -> Option<Death
     let running = running(situation, witnesses);
     let lost = running.iter().filter(|acker| {
         let lost_ms = heard_ms(acker, acker.source_lost_since_ms);
-        lost_ms.is_some_and(|ms| ms > CUT_OFF_MS && !is_starved(Some(&acker.report), ms))
+        // A primary that is short of CPU time sends late, just as such an acker receives late.
+        let is_excused = |ms| {
+            [acker, &health]
+                .iter()
+                .any(|it| is_starved(Some(&it.report), ms))
+        };
+        lost_ms.is_some_and(|ms| ms > CUT_OFF_MS && !is_excused(ms))
     });
     let why = if waiting_ms <= CUT_OFF_MS {
         return None;

@@ -325,6 +325,16 @@ fn a_primary_cut_off_from_its_semi_sync_replicas_while_commits_wait_is_replaced(
     }
 }
 
+#[test]
+fn a_primary_that_is_short_of_cpu_time_gets_ten_seconds_to_reach_its_semi_sync_replicas() {
+    let mut stage = cut_off([Some(ThreadState::On); 2], 0);
+    stage.report(0).starved = true;
+    stage.pass(9_000, &[]);
+    assert_eq!(stage.set(0).phase, Phase::Stable);
+    stage.pass(2_000, &[]);
+    assert!(matches!(stage.set(0).phase, Phase::Revoking { .. }));
+}
+
 /// Only the primary has writes that got an OK: semi-sync was switched off while they waited, or their acker is down.
 #[test]
 fn a_live_primary_with_the_only_copy_of_confirmed_writes_is_not_replaced() {

@@ -7,11 +7,13 @@ use super::replication::ERRANT;
 use crate::chaos::{
     host::Program::Mysqld,
     row::{Row, row},
+    starve::{DUMP_THREADS, IO_THREAD},
     step::{
         Load::Commits,
         ScenarioStep::{
             Begin, BeginSwitchover, CommitPrepared, CutData, HealNetwork, HoldAsClient, Load,
-            Moves, Pause, Prepare, RefuseSchema, Signal, SlowDown, Sql, Swept, Told, Writes,
+            Moves, Pause, Prepare, RefuseSchema, Signal, SlowDown, Sql, Starve, Swept, Told,
+            Writes,
         },
         Who::{First, Present, Primary, Replicas},
     },
@@ -131,6 +133,36 @@ pub const ROWS: &[Row] = &[
         ],
     )
     .any_gap(),
+    row(
+        "79b",
+        "large-row-and-dump-threads-without-cpu",
+        "nothing moves",
+        &[
+            Sql(Primary, LARGE),
+            Starve(Primary, DUMP_THREADS, 7_000),
+            Begin(Primary, SMALLER_ROW),
+            Pause(9_000),
+            Writes,
+            Sql(Primary, &["DROP TABLE commerce.large_row"]),
+        ],
+    )
+    .any_gap()
+    .weight(0),
+    row(
+        "79c",
+        "large-row-and-io-threads-without-cpu",
+        "nothing moves",
+        &[
+            Sql(Primary, LARGE),
+            Starve(Replicas, IO_THREAD, 7_000),
+            Begin(Primary, SMALLER_ROW),
+            Pause(9_000),
+            Writes,
+            Sql(Primary, &["DROP TABLE commerce.large_row"]),
+        ],
+    )
+    .any_gap()
+    .weight(0),
     row(
         "80",
         "large-rows-on-slow-links",
