@@ -229,7 +229,7 @@ pub struct Report {
     pub lacks_rows: bool,
     /// The first few tables in which a check found rows that differ from the primary's.
     pub differing_tables: Vec<String>,
-    /// The host is short of CPU time, so a process that responds late there may still be healthy.
+    /// The host is short of CPU time, or the binlog dump threads are busy. A late response is then no sign of a failure.
     pub starved: bool,
     /// The longest wait for a metadata lock, or of the applier for a row lock. `None` if there is none or the agent
     /// does not check. It must not contain the text of statements, which may hold users' data.

@@ -168,7 +168,7 @@ pub struct Observed {
     pub stop_asked: bool,
     pub users: Users,
     pub not_copied: NotCopied,
-    /// The host's CPUs are overloaded, so a slow mysqld may still be healthy.
+    /// The host's CPUs are overloaded or the binlog dump threads are busy, so a slow mysqld may still be healthy.
     pub starved: bool,
 }
 

@@ -29,6 +29,8 @@ pub const OWN_STALL_MS: u64 = 300;
 const WAKING_MS: u64 = 200;
 /// For this long, a report with an older epoch or mysqld run counts as delayed, not as from a reinstalled host.
 const LATE_REPORT_MS: u64 = 2_000;
+/// A replica reconnects after 4 s of silence (`replica_net_timeout`). The last report before that may be a second old.
+const RECONNECT_SILENCE_MS: u64 = 3_000;
 /// The thresholds at which routers are told of a change in replica lag. Smaller changes are not worth an update.
 const LAG_STEPS_MS: [u64; 8] = [100, 500, 1_000, 2_000, 5_000, 10_000, 30_000, 60_000];
 
@@ -209,7 +211,8 @@ impl Health {
             down_since_ms: since(down, |before| before.down_since_ms),
             deaf_since_ms: since(!receives(&report), |before| before.deaf_since_ms),
             connected_since_ms: receives(&report).then(|| {
-                let known = same_source.and_then(|before| before.connected_since_ms);
+                let kept = same_source.filter(|before| !may_reconnect(&before.report));
+                let known = kept.and_then(|before| before.connected_since_ms);
                 known.unwrap_or(now.monotonic_ms)
             }),
             settled_since_ms: since(true, |before| before.settled_since_ms)
@@ -321,6 +324,12 @@ fn is_late(before: &TabletHealth, report: &Report, now: Now) -> bool {
 pub fn receives(report: &Report) -> bool {
     let replication = report.replication.as_ref();
     report.mysqld == MysqldState::Running && replication.is_some_and(|r| r.io == ThreadState::On)
+}
+
+/// Whether the IO thread has heard nothing for so long that it may connect again, too quickly for its agent to see.
+fn may_reconnect(report: &Report) -> bool {
+    let replication = report.replication.as_ref();
+    replication.and_then(|it| it.heartbeat_age_ms) > Some(RECONNECT_SILENCE_MS)
 }
 
 /// Whether test writes hang locally. A refused write does not count, nor a logged one that waits for ackers.

@@ -99,7 +99,10 @@ pub fn cut_off(situation: &Situation<'_>, primary: &TabletAlias) -> Option<Death
         return None;
     } else if lost.count() * 2 > running.len() {
         "its commits wait for acknowledgements, and its ackers are running but have lost contact with it"
-    } else if failure.since_ms > UNACKNOWLEDGED_MS && is_received(situation, health, &running) {
+    } else if failure.since_ms > UNACKNOWLEDGED_MS
+        && !is_starved(Some(&health.report), failure.since_ms)
+        && is_received(situation, health, &running)
+    {
         "its commits wait for acknowledgements although its ackers have received them"
     } else {
         return None;

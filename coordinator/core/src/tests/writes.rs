@@ -409,6 +409,50 @@ fn a_failover_starts_when_commits_keep_waiting_although_replicas_have_received_t
     }
 }
 
+/// A set whose primary has waited 3 s for acknowledgements of a transaction, while its ackers heard nothing for `silent_ms`.
+fn received_after_silence(silent_ms: u64, is_starved: bool) -> Stage {
+    let mut stage = Stage::stable(1);
+    let uuid = stage.report(0).server_uuid.clone().unwrap();
+    let of_primary = |numbers: &str| format!("{uuid}:{numbers}");
+    for tablet in 0..3 {
+        stage.position(tablet, &of_primary("1-5"), &of_primary("1-5"));
+    }
+    stage.pass(3_000, &[]);
+    let waits = Some(WriteCause::Acknowledgements);
+    say(&mut stage, 0, (waits, DiskState::Good));
+    stage.report(0).starved = true;
+    for acker in [1, 2] {
+        stage.replication(acker).heartbeat_age_ms = Some(silent_ms);
+    }
+    go_on(&mut stage, 3_000);
+    for acker in [1, 2] {
+        stage.replication(acker).heartbeat_age_ms = Some(0);
+        stage.position(acker, &of_primary("1-5"), &of_primary("1-6"));
+    }
+    stage.pass(200, &[]);
+    stage.report(0).starved = is_starved;
+    stage
+}
+
+/// A replica reconnects after 4 s of silence, and its agent may never see the IO thread in another state than connected.
+#[test]
+fn replicas_that_may_have_reconnected_unnoticed_get_time_to_acknowledge() {
+    let mut stage = received_after_silence(3_900, false);
+    go_on(&mut stage, 1_500);
+    assert_eq!(stage.set(0).phase, Phase::Stable);
+    go_on(&mut stage, 1_000);
+    assert!(matches!(stage.set(0).phase, Phase::Revoking { .. }));
+}
+
+#[test]
+fn a_primary_that_is_short_of_cpu_time_gets_ten_seconds_to_read_acknowledgements() {
+    let mut stage = received_after_silence(0, true);
+    go_on(&mut stage, 5_000);
+    assert_eq!(stage.set(0).phase, Phase::Stable);
+    go_on(&mut stage, 4_000);
+    assert!(matches!(stage.set(0).phase, Phase::Revoking { .. }));
+}
+
 /// A large transaction on a slow link arrives after a long wait. Its acknowledgement follows a moment later.
 #[test]
 fn a_transaction_that_has_just_arrived_gets_time_to_be_acknowledged() {
