@@ -177,6 +177,9 @@ impl Inspector {
         let remaining_ms = |it: &Live| it.current().remaining_s().max(0).unsigned_abs() * 1_000;
         let cell = self.config.router.as_ref().and_then(|it| it.cell.as_ref());
         let accounts = self.problems.accounts.as_ref();
+        // Asked first: the `borrow()`s below hold their locks to the end of the statement. A writer that waits for one
+        // can block the runtime's only driver, and then this query never ends.
+        let mysqld_settings = self.mysqld_settings();
         let mut facts = HostFacts {
             http_url: host_names::http_url(&self.config).unwrap_or_default(),
             cell: cell.map(ToString::to_string).unwrap_or_default(),
@@ -194,7 +197,7 @@ impl Inspector {
                 .filter(is_hidden)
                 .map(String::from)
                 .collect(),
-            mysqld_settings: self.mysqld_settings(),
+            mysqld_settings,
             security: Some(security_facts(&self.config)),
             table_cache_overflow: *self.problems.table_cache.borrow(),
             unix_ms: 0,
