@@ -72,7 +72,7 @@ pub fn parse(words: &[OsString]) -> Option<Invocation> {
         dir,
         tls_dir,
         command,
-    } = VitessCli::parse_from(words);
+    } = VitessCli::read(words).unwrap_or_else(|error| error.exit());
     let options = [
         ("--coordinators", server),
         ("--dir", dir),

@@ -3,11 +3,14 @@
 
 use std::ffi::OsString;
 
-use clap::{Args, Parser, Subcommand};
+use clap::{
+    ArgAction, Args, CommandFactory as _, FromArgMatches as _, Parser, Subcommand,
+    builder::BoolishValueParser,
+};
 
 /// Vitess' commands for moving data, run by Vitrail.
 #[derive(Debug, Parser)]
-#[command(name = "vtctldclient")]
+#[command(name = "vtctldclient", args_override_self = true)]
 pub struct VitessCli {
     /// The coordinators, as host:port,host:port
     #[arg(long, global = true, alias = "coordinators")]
@@ -20,6 +23,36 @@ pub struct VitessCli {
     pub tls_dir: Option<OsString>,
     #[command(subcommand)]
     pub command: Command,
+}
+
+impl VitessCli {
+    pub fn read(
+        words: impl IntoIterator<Item: Into<OsString> + Clone>,
+    ) -> Result<Self, clap::Error> {
+        Self::from_arg_matches(&with_switch_values(Self::command()).try_get_matches_from(words)?)
+    }
+}
+
+/// Lets every switch be written as `--flag=true` or `--flag=false`, as Go programs allow.
+fn with_switch_values(command: clap::Command) -> clap::Command {
+    command
+        .mut_args(|arg| match arg.get_action() {
+            ArgAction::SetTrue => {
+                let default = if arg.get_id() == "auto_start" {
+                    "true"
+                } else {
+                    "false"
+                };
+                arg.action(ArgAction::Set)
+                    .value_parser(BoolishValueParser::new())
+                    .num_args(0..=1)
+                    .require_equals(true)
+                    .default_missing_value("true")
+                    .default_value(default)
+            }
+            _ => arg,
+        })
+        .mut_subcommands(with_switch_values)
 }
 
 #[derive(Debug, Subcommand)]
@@ -102,16 +135,25 @@ pub struct Named<A: Subcommand> {
     pub action: A,
 }
 
-/// Options that are accepted and ignored, because they only tune how Vitess copies rows.
+/// Options of `create`. Those with an underscore are ignored, because they only tune how Vitess copies rows.
 #[derive(Debug, Args)]
-pub struct Ignored {
+pub struct CopyOptions {
+    #[arg(long, hide = true)]
+    pub auto_start: bool,
     #[arg(long = "cells", hide = true)]
     _cells: Option<String>,
     #[arg(long = "tablet-types", hide = true)]
     _tablet_types: Option<String>,
-    #[arg(long = "defer-secondary-keys", hide = true, overrides_with = "_flag")]
-    #[arg(aliases = ["all-cells", "tablet-types-in-preference-order", "atomic-copy", "auto-start", "skip-schema-copy"])]
-    _flag: bool,
+    #[arg(long = "defer-secondary-keys", hide = true)]
+    _defer_secondary_keys: bool,
+    #[arg(long = "all-cells", hide = true)]
+    _all_cells: bool,
+    #[arg(long = "tablet-types-in-preference-order", hide = true)]
+    _tablet_types_in_preference_order: bool,
+    #[arg(long = "atomic-copy", hide = true)]
+    _atomic_copy: bool,
+    #[arg(long = "skip-schema-copy", hide = true)]
+    _skip_schema_copy: bool,
 }
 
 #[derive(Debug, Subcommand)]
@@ -133,7 +175,7 @@ pub enum MoveTables {
         #[arg(long, value_delimiter = ',')]
         exclude_tables: Vec<String>,
         #[command(flatten)]
-        _ignored: Ignored,
+        options: CopyOptions,
     },
     #[command(flatten)]
     Step(WorkflowCommand),
@@ -154,7 +196,7 @@ pub enum Reshard {
         #[arg(long, allow_hyphen_values = true)]
         target_shards: String,
         #[command(flatten)]
-        _ignored: Ignored,
+        options: CopyOptions,
     },
     #[command(flatten)]
     Step(WorkflowCommand),
@@ -170,7 +212,11 @@ pub enum WorkflowCommand {
     Reverse(Traffic),
     /// Drop the old tables
     #[command(alias = "Complete")]
-    Complete,
+    Complete {
+        /// Only show the workflow
+        #[arg(long)]
+        dry_run: bool,
+    },
     /// Drop the new tables
     #[command(alias = "Cancel")]
     Cancel,
@@ -235,6 +281,6 @@ mod tests {
 
     #[test]
     fn the_vtctldclient_argument_definitions_pass_claps_checks() {
-        super::VitessCli::command().debug_assert();
+        super::with_switch_values(super::VitessCli::command()).debug_assert();
     }
 }

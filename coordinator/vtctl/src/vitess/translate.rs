@@ -3,7 +3,7 @@
 use clap::Subcommand;
 
 use super::arguments::{
-    Command, Diff, MoveTables, Named, Reshard, Traffic, Workflow, WorkflowCommand,
+    Command, CopyOptions, Diff, MoveTables, Named, Reshard, Traffic, Workflow, WorkflowCommand,
 };
 use crate::{
     failure::{Failure, Kind},
@@ -37,7 +37,18 @@ impl<A: Subcommand> Named<A> {
     }
 
     /// Starts a workflow. As in Vitess, the command returns at once, and traffic is switched only on request.
-    fn start(&self, words: &[&str], more: impl IntoIterator<Item = String>) -> Words {
+    fn start(
+        &self,
+        words: &[&str],
+        copy: &CopyOptions,
+        more: impl IntoIterator<Item = String>,
+    ) -> Words {
+        if !copy.auto_start {
+            return Err(Failure::new(
+                Kind::Usage,
+                "--auto-start=false is not supported: leave it out, and pause the copy with `Workflow stop`",
+            ));
+        }
         let options = ["--postpone", "--no-wait", "--name", self.name()?, "--"];
         of(&[words, &options].concat(), more)
     }
@@ -46,7 +57,10 @@ impl<A: Subcommand> Named<A> {
         let (verb, traffic) = match step {
             WorkflowCommand::Switch(traffic) => ("switch", Some(traffic)),
             WorkflowCommand::Reverse(traffic) => ("back", Some(traffic)),
-            WorkflowCommand::Complete => ("complete", None),
+            WorkflowCommand::Complete { dry_run: true } => {
+                return of(&["workflow", "show", self.name()?], []);
+            }
+            WorkflowCommand::Complete { .. } => ("complete", None),
             WorkflowCommand::Cancel => ("cancel", None),
             WorkflowCommand::Show => return Ok(None),
         };
@@ -75,7 +89,7 @@ fn move_tables(named: &Named<MoveTables>) -> Words {
             tables,
             all_tables,
             exclude_tables,
-            ..
+            options,
         } => {
             let words = [
                 "tables",
@@ -87,10 +101,11 @@ fn move_tables(named: &Named<MoveTables>) -> Words {
                 "--all",
             ];
             if *all_tables {
-                named.start(&words, exclude_tables.clone())
+                named.start(&words, options, exclude_tables.clone())
             } else {
                 named.start(
                     &words[..6],
+                    options,
                     tables
                         .iter()
                         .filter(|it| !exclude_tables.contains(it))
@@ -131,7 +146,7 @@ pub fn words(command: &Command) -> Words {
             Reshard::Create {
                 source_shards,
                 target_shards,
-                ..
+                options,
             } => {
                 let (keyspace, into) = (
                     named.target()?,
@@ -142,7 +157,11 @@ pub fn words(command: &Command) -> Words {
                     },
                 );
                 let shards = source_shards.iter().map(|it| format!("{keyspace}/{it}"));
-                named.start(&["shard", "split", &format!("--into={into}")], shards)
+                named.start(
+                    &["shard", "split", &format!("--into={into}")],
+                    options,
+                    shards,
+                )
             }
             Reshard::Step(step) => named.step(step),
         },
@@ -183,6 +202,15 @@ mod tests {
             ),
             ("Reshard --workflow w SwitchTraffic", "workflow switch w"),
             (
+                "Reshard -w w switchtraffic --dry-run=false --enable-reverse-replication=true",
+                "workflow switch w",
+            ),
+            ("MoveTables -w w complete --dry-run", "workflow show w"),
+            (
+                "MoveTables -w w -k b create --source-keyspace a --all-tables=true --defer-secondary-keys=false --auto-start --all-cells --all-cells",
+                "tables move --from a --to b --all --postpone --no-wait --name w --",
+            ),
+            (
                 "Reshard --workflow w switchtraffic --tablet-types rdonly,replica",
                 "workflow show w",
             ),
@@ -195,12 +223,14 @@ mod tests {
                 "workflow pace w paused",
             ),
         ] {
-            let parsed =
-                VitessCli::try_parse_from(format!("vtctldclient {theirs}").split(' ')).unwrap();
+            let parsed = VitessCli::read(format!("vtctldclient {theirs}").split(' ')).unwrap();
             assert_eq!(words(&parsed.command).unwrap().unwrap().join(" "), ours);
             Cli::try_parse_from(format!("vtctl {ours}").split(' ')).unwrap();
         }
         let keeps = "vtctldclient MoveTables --workflow w complete --keep-data";
-        assert!(VitessCli::try_parse_from(keeps.split(' ')).is_err());
+        assert!(VitessCli::read(keeps.split(' ')).is_err());
+        let waits = "vtctldclient Reshard -w w -k b create --source-shards 0 --target-shards -80,80- --auto-start=false";
+        let refusal = words(&VitessCli::read(waits.split(' ')).unwrap().command).unwrap_err();
+        assert!(refusal.to_string().contains("--auto-start=false"));
     }
 }
