@@ -94,7 +94,8 @@ pub(super) fn creates_unusable_function(text: &Words<'_>) -> bool {
             && !is_declared(at + 1)
     };
     let calls_elsewhere = |at: usize| is_qualified(text, at) && text.symbol(at + 1) == b'(';
-    depends_on_shard(text, 1)
+    // The host of a definer, which comes before the parameters, looks like a user variable.
+    depends_on_shard(text, parameters.unwrap_or(1))
         || parameters.is_some_and(|from| {
             (from..text.items.len()).any(|at| sets_variable(at) || calls_elsewhere(at))
         })
