@@ -187,14 +187,11 @@ impl Health {
         {
             return Heard::Late;
         }
-        let answering = matches!(
-            report.mysqld,
-            MysqldState::Running | MysqldState::Exited { .. } | MysqldState::Held { .. }
-        );
         let down = matches!(
             report.mysqld,
             MysqldState::Exited { .. } | MysqldState::Held { .. }
         );
+        let answering = down || matches!(report.mysqld, MysqldState::Running);
         let since = |is: bool, known: fn(&TabletHealth) -> Option<u64>| {
             is.then(|| before.and_then(known).unwrap_or(now.monotonic_ms))
         };
