@@ -44,6 +44,8 @@ pub enum ThreadState {
     On,
 }
 
+/// MySQL serves one CLONE at a time, and refuses the other tablets with this error. It only means that they must wait.
+pub const DONOR_IS_BUSY: &str = "Too many concurrent clone";
 /// A replica that gets no heartbeat for this long has lost its source. Heartbeats are sent every 200 ms.
 pub const HEARTBEAT_AGE_MS: u64 = 1_000;
 

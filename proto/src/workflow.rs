@@ -7,7 +7,9 @@ mod state;
 use std::fmt;
 
 pub use self::state::WorkflowState;
-pub use crate::wire::{WorkflowPace as Pace, WorkflowPhase as Phase, WorkflowSwitch as Switch};
+pub use crate::wire::{
+    AlterTable, WorkflowPace as Pace, WorkflowPhase as Phase, WorkflowSwitch as Switch,
+};
 use crate::{
     ids::{KeyspaceName, ReplicaSetName},
     keyrange::KeyRange,
@@ -20,6 +22,11 @@ use crate::{
 pub const SCHEMA_PREFIX: &str = "vitrail$";
 /// The prefix of a workflow's DDL, so that readers of the binary log can distinguish it from an application's.
 pub const DDL_MARK: &str = "/* vitrail workflow ";
+/// The prefix of the name that a table has for a moment while a switch moves its foreign keys and triggers. The
+/// workflow's id and `_` follow.
+pub const HIDDEN_PREFIX: &str = "_vitrail_w";
+/// A table with more rows counts as large. MySQL rebuilds a smaller one in well under a second.
+pub const SMALL_ROWS_MAX: u64 = 20_000;
 /// Marks the error for a unique key with duplicate values, so that clients get MySQL's error 1062.
 pub const DUPLICATE_MARK: &str = "(error 1062)";
 /// The error prefix for a failed check after a cut-over. The old tables are kept, as they may have rows the new lack.
@@ -30,7 +37,7 @@ pub type VschemaParts = Vec<(String, String)>;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Kind {
-    AlterTable { table: String, statement: String },
+    AlterTable(AlterTable),
     ShardKeyspace(Sharding),
     SplitShards(Split),
     MoveShards(Move),
@@ -40,13 +47,36 @@ pub enum Kind {
 impl fmt::Display for Kind {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::AlterTable { statement, .. } => f.write_str(statement),
+            Self::AlterTable(it) => f.write_str(&it.text()),
             Self::ShardKeyspace(it) => write!(f, "Divide into {} shards", it.shards),
             Self::SplitShards(it) => {
                 write!(f, "Replace {} shards by {}", it.before.len(), it.parts)
             }
             Self::MoveShards(it) | Self::MoveTables(it) => f.write_str(&it.text()),
         }
+    }
+}
+
+impl AlterTable {
+    pub fn of(statement: impl Into<String>) -> Self {
+        Self {
+            statement: statement.into(),
+            ..Self::default()
+        }
+    }
+
+    /// All its statements, for operators.
+    pub fn text(&self) -> String {
+        let all = [
+            std::slice::from_ref(&self.statement),
+            &self.further_statements,
+        ];
+        all.concat().join("; ")
+    }
+
+    /// Whether the record has fields that release 0.3.0 does not know.
+    pub fn has_ties(&self) -> bool {
+        self.hides_tables || !self.further_statements.is_empty() || !self.related_tables.is_empty()
     }
 }
 
@@ -136,8 +166,12 @@ impl Workflow {
 
     /// The table of a schema change.
     pub fn table(&self) -> Option<&str> {
+        self.as_alter().map(|it| it.table.as_str())
+    }
+
+    pub fn as_alter(&self) -> Option<&AlterTable> {
         match &self.kind {
-            Kind::AlterTable { table, .. } => Some(table),
+            Kind::AlterTable(it) => Some(it),
             _ => None,
         }
     }
@@ -231,12 +265,19 @@ pub enum Mark {
     Internal,
     /// The cut-over to a keyspace's new shards, or to a changed table that no single statement describes.
     Switch,
-    /// The cut-over to shards that were split or merged, and have the same tables as the old shards.
+    /// The cut-over to shards that have the same tables, and the same reference tables, as the old shards.
     Split,
     /// The DDL unlocks the read-only copy of this schema that a shard move left, to drop it or move the shard back.
     OldCopy { schema: String },
     /// The cut-over of an online schema change, which has the effect of running `statement` in `schema`.
     Alter { schema: String, statement: String },
+    /// Like `Alter`, in all shards of a replica set. `schema` is the first of them. Release 0.3.0 reads it as `Switch`.
+    AlterShards {
+        schema: String,
+        statement: String,
+        /// Whether rows are logged alike before and after it.
+        keeps_columns: bool,
+    },
 }
 
 impl Mark {
@@ -248,6 +289,17 @@ impl Mark {
             Self::Switch => format!("{DDL_MARK}{id} switch */ "),
             Self::Split => format!("{DDL_MARK}{id} split */ "),
             Self::OldCopy { schema } => format!("{DDL_MARK}{id} old-copy {} */ ", hex(schema)),
+            Self::AlterShards {
+                schema,
+                statement,
+                keeps_columns,
+            } => {
+                format!(
+                    "{DDL_MARK}{id} switch alter {} {} {keeps_columns} */ ",
+                    hex(schema),
+                    hex(statement)
+                )
+            }
             Self::Alter { schema, statement } => {
                 format!(
                     "{DDL_MARK}{id} alter {} {} */ ",
@@ -260,6 +312,15 @@ impl Mark {
 
     /// The workflow's id and the mark, if the statement begins with such a comment.
     pub fn of(statement: &[u8]) -> Option<(u64, Self)> {
+        // MySQL logs a view or a stored program with a beginning of its own, so there the comment comes later.
+        let is_rewritten = [&b"CREATE DEFINER="[..], b"CREATE ALGORITHM="]
+            .iter()
+            .any(|it| statement.starts_with(it));
+        let mut starts =
+            statement
+                .windows(DDL_MARK.len())
+                .take(if is_rewritten { usize::MAX } else { 1 });
+        let statement = &statement[starts.position(|it| it == DDL_MARK.as_bytes())?..];
         let mut words = statement
             .strip_prefix(DDL_MARK.as_bytes())?
             .split(|it| *it == b' ');
@@ -268,6 +329,11 @@ impl Mark {
         let id = word()?.parse().ok()?;
         let mark = match word()? {
             "internal" => Self::Internal,
+            "switch" if word() == Some("alter") => Self::AlterShards {
+                schema: text(word()?)?,
+                statement: text(word()?)?,
+                keeps_columns: word()?.parse().ok()?,
+            },
             "switch" => Self::Switch,
             "split" => Self::Split,
             "old-copy" => Self::OldCopy {
@@ -296,11 +362,28 @@ mod tests {
         let old_copy = Mark::OldCopy {
             schema: "shop$_80".to_owned(),
         };
-        for mark in [Mark::Internal, Mark::Switch, Mark::Split, old_copy, alter] {
+        let in_shards = Mark::AlterShards {
+            schema: "shop$_80".to_owned(),
+            statement: "ALTER TABLE t FORCE".to_owned(),
+            keeps_columns: true,
+        };
+        for mark in [
+            Mark::Internal,
+            Mark::Switch,
+            Mark::Split,
+            old_copy,
+            alter,
+            in_shards,
+        ] {
             let sql = format!("{}RENAME TABLE a TO b", mark.comment(7));
             assert_eq!(sql.matches("*/").count(), 1);
             assert_eq!(Mark::of(sql.as_bytes()), Some((7, mark)));
         }
+        let trigger = format!(
+            "CREATE DEFINER=`a`@`%` TRIGGER {}t",
+            Mark::Internal.comment(7)
+        );
+        assert_eq!(Mark::of(trigger.as_bytes()), Some((7, Mark::Internal)));
         assert_eq!(Mark::of(b"/* other */ DO 0"), None);
     }
 

@@ -19,6 +19,7 @@ ROW_BYTES = 250
 BATCH_ROWS = 100_000
 WRITES_PER_SECOND = 100
 SWITCHES = 50
+CHILDREN = 10
 SECONDS_MAX = 3_600
 WORKFLOW = f"{places.KEYSPACE}.t"
 
@@ -57,7 +58,7 @@ class Bench:
             time.sleep(1)
 
     def fill(self) -> None:
-        self.run("CREATE TABLE t (id BIGINT PRIMARY KEY, n INT NOT NULL, text CHAR(220) NOT NULL) CHARSET ascii")
+        self.run("CREATE TABLE t (id BIGINT PRIMARY KEY, n INT NOT NULL, text CHAR(220) NOT NULL, KEY (n), KEY (text(8))) CHARSET ascii")
         self.run(f"SET cte_max_recursion_depth = {BATCH_ROWS}")
         for first in range(0, self.rows, BATCH_ROWS):
             last = min(first + BATCH_ROWS, self.rows) - 1
@@ -124,14 +125,21 @@ class Bench:
         self.vtctl("workflow", "pace", WORKFLOW, pace)
         self.wait("comparing", "ready")
 
-    def switches(self) -> None:
+    def add_children(self) -> None:
+        self.vtctl("workflow", "cancel", WORKFLOW)
+        for number in range(CHILDREN):
+            self.run(f"CREATE TABLE child{number} (id INT PRIMARY KEY, t BIGINT, FOREIGN KEY (t) REFERENCES t (id) ON DELETE CASCADE)")
+        self.copy("fast")
+        self.wait("ready")
+
+    def switches(self, what: str) -> None:
         pauses = []
         for number in range(SWITCHES):
             with self.watched() as (times, _):
                 self.vtctl("workflow", "back" if number % 2 else "switch", WORKFLOW)
                 time.sleep(0.2)
             pauses.append(max(times))
-        print(f"longest write of each of {SWITCHES} switches: median {sorted(pauses)[SWITCHES // 2]:.0f} ms, p99 {p99(pauses):.0f} ms", flush=True)
+        print(f"longest write of each of {SWITCHES} switches {what}: median {sorted(pauses)[SWITCHES // 2]:.0f} ms, p99 {p99(pauses):.0f} ms", flush=True)
 
     def memory(self) -> None:
         self.run("UPDATE t SET n = n + 1")
@@ -155,11 +163,14 @@ def main(mib: int) -> None:
         bench.run("DROP TABLE copy")
         bench.measure("pt-online-schema-change", bench.percona)
         bench.measure("Vitrail, pace fast", lambda: bench.copy("fast"))
+        bench.measure("its comparison", lambda: bench.wait("ready"))
         bench.vtctl("workflow", "cancel", WORKFLOW)
         bench.measure("Vitrail, pace normal", lambda: bench.copy("normal"))
         bench.measure("its comparison", lambda: bench.wait("ready"))
-        bench.switches()
+        bench.switches("of one table")
         bench.memory()
+        bench.add_children()
+        bench.switches(f"of a parent with {CHILDREN} children")
 
 
 if __name__ == "__main__":

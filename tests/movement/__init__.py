@@ -1,5 +1,6 @@
 """Fault scenarios for online ALTER TABLE, sharding a running keyspace, from 69 on atomic commits, and from 80 on moves of shards.
-Those from 100 on use the same cluster to test what operators see of it, and those from 200 on the rights of users. Start them with `run`.
+Those from 100 on use the same cluster to test what operators see of it, those from 200 on the rights of users,
+and those from 220 on tables with foreign keys, triggers or unusual keys. Start them with `run`.
 
 Applications write through routers, as a user who is not the administrator. Each scenario ends by comparing the tables with
 what the writers were told, or with twins that no workflow has touched. No duration is asserted: a time limit only ends

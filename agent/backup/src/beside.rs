@@ -19,6 +19,7 @@ use crate::{
     rows::STEP_TIME_MAX,
     scratch::Mysqld,
     server::{Queries as _, Server},
+    switches,
     tables::{NEUTRAL_SESSION, Table},
 };
 use vt_sql::splice::quoted_name;
@@ -65,6 +66,7 @@ pub async fn restore_beside(
         let (mut scratch, mut restored) =
             revive(store, &order.plan, &order.mysqld, &folder, progress).await?;
         let mut clock = Instant::now();
+        switches::repair_all(&mut scratch.connection).await?;
         let moves = order.moves(&mut scratch.connection).await?;
         let copied = copy_all(order, &moves, &mut scratch.connection, progress).await;
         scratch.kill().await;

@@ -15,6 +15,7 @@ mod retries;
 mod rows;
 mod scratch;
 mod server;
+pub mod switches;
 pub mod tables;
 mod take;
 mod unpack;

@@ -21,6 +21,7 @@ use crate::{
     folder::{in_folder, tree},
     scratch::{DATA, Mysqld, Scratch},
     server::Queries as _,
+    switches,
     tables::Table,
     unpack::{room_runs_out, unpack},
 };
@@ -117,6 +118,7 @@ pub async fn restore(store: &Store, order: &Restore, progress: &Progress) -> Res
             let (mut scratch, mut restored) =
                 revive(store, &order.plan, &order.mysqld, &folder, progress).await?;
             let mut clock = Instant::now();
+            switches::repair_all(&mut scratch.connection).await?;
             let tables = Table::all(&mut scratch.connection).await?;
             restored.tables = tables.len() as u64;
             progress.begin("opening tables", restored.tables);

@@ -192,7 +192,7 @@ impl Inspector<'_> {
             || !renaming.emptied.is_empty();
         if needs_router {
             Err(refusal(format!(
-                "`{sql:.80}` affects a table with lookup vindexes, which only a router maintains; send it with `vtctl sql`"
+                "`{sql:.80}` affects a table with lookup vindexes, which only a router maintains; send it with `vtctl sql`, or drop the lookup vindex first if a foreign key prevents that"
             )))
         } else {
             Ok(renaming.before)

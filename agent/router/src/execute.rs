@@ -40,7 +40,7 @@ use vt_wire::error_code::{LOCK_DEADLOCK, QUERY_INTERRUPTED};
 use vt_wire::scanner::Summary;
 
 use self::ddl::DdlRun;
-pub use self::ddl::{run_own_ddl, warning};
+pub use self::ddl::{run_own_ddl, run_yielding, warning};
 pub use self::describe::Describer;
 use self::limits::Limits;
 pub use self::limits::has_limits;

@@ -17,7 +17,7 @@ mod statement;
 mod tests;
 mod words;
 
-pub use alter::TableChange;
+pub use alter::{ALGORITHM_REFUSALS, TableChange};
 pub use clause::{Action, Clause, TableOption};
 pub use divergence::Divergence;
 pub use item::{ColumnDefinition, Encoding, ForeignKey, ItemKind, KeyPart, OnChange, TableItem};

@@ -26,6 +26,7 @@ use crate::{
 };
 use vt_sql::splice::quoted_name;
 
+mod metadata_change;
 #[cfg(test)]
 mod tests;
 
@@ -225,7 +226,12 @@ async fn run_statements(
                 });
             }
         }
-        conn.execute_within(statement, STATEMENT_LIMIT).await?;
+        if let Some(table) = metadata_change::table_of(statement) {
+            metadata_change::run(admin, user, (&task.schema, &table), statement).await?;
+            wait_for_locks(user, LOCK_WAIT_S).await?;
+        } else {
+            conn.execute_within(statement, STATEMENT_LIMIT).await?;
+        }
     }
     Ok(())
 }

@@ -3,10 +3,12 @@
 
 pub mod blockers;
 pub mod compare;
-mod dictionary;
+pub mod dictionary;
 pub mod process;
+mod programs;
 pub mod session;
 pub mod state;
 pub mod throttle;
+mod ties;
 pub mod verifier;
 mod vindexes;

@@ -27,7 +27,7 @@ pub async fn run(process: Process) {
 
 async fn work(process: &mut Process) -> Result<()> {
     match process.kind()? {
-        Kind::AlterTable { statement, .. } => keys::work(process, &AlterTable(statement)).await,
+        Kind::AlterTable(record) => keys::work(process, &AlterTable(record)).await,
         Kind::ShardKeyspace(_) => keys::work(process, &ShardKeyspace).await,
         Kind::SplitShards(_) => keys::work(process, &SplitShards).await,
         Kind::MoveShards(_) => events::work(process, &MoveShards).await,
@@ -38,9 +38,7 @@ async fn work(process: &mut Process) -> Result<()> {
 /// Checks on this primary whether a workflow can start. The check changes nothing that is replicated.
 pub async fn check(server: &Server, order: &WorkflowOrder) -> Result<Checked> {
     match workflow_of(order)?.kind {
-        Kind::AlterTable { statement, .. } => {
-            keys::check(server, order, &AlterTable(statement)).await
-        }
+        Kind::AlterTable(record) => keys::check(server, order, &AlterTable(record)).await,
         Kind::ShardKeyspace(_) => keys::check(server, order, &ShardKeyspace).await,
         Kind::SplitShards(_) => keys::check(server, order, &SplitShards).await,
         Kind::MoveShards(_) => events::check(server, order, &MoveShards).await,

@@ -35,10 +35,10 @@ pub async fn compare(
 ) -> Result<()> {
     let mut pair = Pair::open(primary, replica, pace).await?;
     pair.catch_up().await?;
-    // Leave out system schemas, and the scratch schema for trying out DDL, which exists only on the primary.
+    // Leave out system schemas, and the scratch schemas for trying out DDL, which exist only on the primary.
     let sql = format!(
         "SELECT table_schema, table_name FROM information_schema.tables WHERE table_type = 'BASE TABLE' \
-         AND table_schema NOT IN ('mysql', 'sys', 'performance_schema', '{}', '{SCHEMA_PREFIX}trial')",
+         AND table_schema NOT IN ('mysql', 'sys', 'performance_schema', '{}') AND LOCATE('{SCHEMA_PREFIX}trial', table_schema) <> 1",
         vt_proto::atomic_commit::SCHEMA
     );
     let listed = pair.primary.texts(&sql).await?;

@@ -175,14 +175,15 @@ fn report(sharded: &Sharded<'_>, workload: &Workload) -> Report {
 }
 
 fn obstacles(schema: &Schema) -> Vec<String> {
+    // Whether a trigger or a function can be carried depends on its body, which only `keyspace shard` reads.
     let objects = schema
         .objects
         .iter()
+        .filter(|it| it.starts_with("procedure ") || it.starts_with("event "))
         .map(|it| format!("{it} cannot be copied to the shards; drop it first"));
     let keyless = schema.tables.iter().filter(|it| !it.has_key()).map(|it| {
         format!(
-            "table {} has no primary key, which the copy needs; add one as docs/operations/add-a-primary-key.md describes, because \
-             ALTER TABLE may number the rows differently on each replica",
+            "table {} has no primary key, which the copy needs; add one as docs/operations/add-a-primary-key.md describes",
             it.name
         )
     });

@@ -1,6 +1,8 @@
 //! The operator's API for workflows. The core checks requests against the records; primaries check them against the
 //! tables.
 
+mod checks;
+
 use std::{
     sync::Arc,
     time::{Duration, Instant},
@@ -23,7 +25,7 @@ use vt_coordinator_core::{
 };
 use vt_proto::{
     convert::parse,
-    ids::{KeyspaceName, ReplicaSetName, TabletAlias},
+    ids::KeyspaceName,
     wire::{
         self, SchemaChangeMethod as Method, WorkflowAction as Action,
         WorkflowCheckResult as Checked, agent_request::What, start_workflow_request,
@@ -31,8 +33,8 @@ use vt_proto::{
     },
     workflow::{DUPLICATE_MARK, Kind, Phase, Workflow},
 };
-use vt_sql::ddl::AlterSettings;
 
+use self::checks::{Question, SETTINGS_UNKNOWN, TOO_OLD, merge, questions, statements_of};
 use super::{
     caller,
     definitions::{self, Change},
@@ -54,8 +56,6 @@ const ATTEMPT_WAIT_MAX: Duration = Duration::from_secs(4);
 const ATTEMPT_POLL: Duration = Duration::from_millis(20);
 /// The time limit for rechecking unique keys before a schema change switches. `vtctl` waits 10 s for the answer.
 const RECHECK_TIME_MAX: Duration = Duration::from_secs(4);
-/// What agents up to release 0.4.0 say about a statement that carries [`AlterSettings`].
-const SETTINGS_UNKNOWN: &str = "the statement alters no table";
 
 type Answer<T> = Result<Response<T>, Status>;
 
@@ -64,14 +64,6 @@ pub struct Workflows {
     node: Handle,
     streams: Arc<Streams>,
     routers: Arc<Routers>,
-}
-
-/// A request to one replica set's primary to check a planned workflow.
-struct Question {
-    set: ReplicaSetName,
-    primary: TabletAlias,
-    /// The workflow to check. None if the primary's agent is too old.
-    order: Option<wire::WorkflowOrder>,
 }
 
 fn keyspace_name(text: &str) -> Result<KeyspaceName, Status> {
@@ -90,26 +82,6 @@ fn newest_id(command: &Command) -> Option<u64> {
         _ => None,
     });
     ids.max()
-}
-
-fn questions(core: &Core, workflow: &Workflow) -> Result<Vec<Question>, Refusal> {
-    let state = core.state();
-    let question = |set: ReplicaSetName| {
-        let primary = intent::holder(state, &set)?;
-        let is_old = core
-            .health()
-            .get(&primary)
-            .is_some_and(|it| it.report.workflows.is_none());
-        Ok(Question {
-            order: (!is_old).then(|| workflow::order(state, workflow, &set)),
-            set,
-            primary,
-        })
-    };
-    workflow::sets(state, workflow)
-        .into_iter()
-        .map(question)
-        .collect()
 }
 
 impl Workflows {
@@ -176,9 +148,8 @@ impl Workflows {
         } in questions
         {
             if order.is_none() {
-                all.warnings.push(format!(
-                    "the agent of {primary} is too old for online schema changes"
-                ));
+                all.warnings
+                    .push(format!("the agent of {primary} {TOO_OLD}"));
                 continue;
             }
             let what = What::CheckWorkflow(wire::WorkflowCheck { order });
@@ -205,12 +176,8 @@ impl Workflows {
                 };
                 checked.problems.extend(self.read(look).await?);
             }
-            all.method = all.method.max(checked.method);
-            (all.rows, all.bytes) = (all.rows + checked.rows, all.bytes + checked.bytes);
-            all.problems.extend(checked.problems);
-            all.warnings.extend(checked.warnings);
+            merge(&mut all, checked);
         }
-        all.problems.dedup();
         Ok(all)
     }
 
@@ -281,10 +248,7 @@ impl Workflows {
 
     async fn plan(&self, keyspace: &str, statement: String) -> Result<Checked, Status> {
         let keyspace = keyspace_name(keyspace)?;
-        let kind = Kind::AlterTable {
-            table: String::new(),
-            statement,
-        };
+        let kind = Kind::AlterTable(wire::AlterTable::of(statement));
         let asked = self.read(move |core, status| {
             intent::known_keyspace(core.state(), &keyspace)?;
             // A statement that cannot be a workflow, or that must wait for a first primary, runs unchanged.
@@ -294,7 +258,8 @@ impl Workflows {
                 .unwrap_or_default())
         });
         let mut checked = self.check(asked.await?, false).await?;
-        if checked.method() == Method::Online && !checked.warnings.is_empty() {
+        let has_old_agent = checked.warnings.iter().any(|it| it.ends_with(TOO_OLD));
+        if checked.method() == Method::Online && has_old_agent {
             checked.set_method(Method::Blocking);
             checked.problems.append(&mut checked.warnings);
         }
@@ -329,11 +294,14 @@ impl Workflows {
         drafted: Workflow,
         asked: Vec<Question>,
     ) -> Result<Checked, Status> {
-        if let Kind::AlterTable { statement, .. } = kind {
-            let change = Change::Schema(vec![AlterSettings::detach(statement).1.to_owned()]);
+        if let Kind::AlterTable(alter) = kind {
+            let mut checked = self.check(asked, true).await?;
+            let statement = std::mem::take(&mut alter.statement);
+            *alter = checked.alter_table.take().unwrap_or_default();
+            alter.statement = statement;
+            let change = Change::Schema(statements_of(alter));
             let verdict =
                 definitions::check(&self.node, &self.routers, &drafted.keyspace, change).await?;
-            let mut checked = self.check(asked, true).await?;
             checked
                 .warnings
                 .extend(verdict.unwrap_or_default().warnings);
@@ -438,11 +406,10 @@ impl Workflows {
         let workflow = self
             .read(move |core, _| intents::known(core.state(), &name).cloned())
             .await?;
-        let (Kind::AlterTable { statement, .. }, false) = (&workflow.kind, workflow.switched)
-        else {
+        let Some(alter) = workflow.as_alter().filter(|_| !workflow.switched) else {
             return Ok(());
         };
-        let change = Change::Schema(vec![AlterSettings::detach(statement).1.to_owned()]);
+        let change = Change::Schema(statements_of(alter));
         let checking = definitions::check(&self.node, &self.routers, &workflow.keyspace, change);
         match tokio::time::timeout(RECHECK_TIME_MAX, checking).await {
             Ok(Err(status)) if status.message().contains(DUPLICATE_MARK) => Err(status),

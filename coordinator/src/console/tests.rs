@@ -229,8 +229,9 @@ fn only_operators_see_users_and_errors_of_mysql() {
     state
         .schema_changes
         .insert(1, Versioned { revision, value });
-    let table = "t".to_owned();
-    let mut value = Workflow::new(1, shop, Kind::AlterTable { table, statement }, 0);
+    let mut change = vt_proto::workflow::AlterTable::of(statement);
+    change.table = "t".to_owned();
+    let mut value = Workflow::new(1, shop, Kind::AlterTable(change), 0);
     value.error = Some("Duplicate entry 'secret'".to_owned());
     state.workflows.insert(1, Versioned { revision, value });
     let value = User {

@@ -72,9 +72,7 @@ impl TryFrom<WireKind> for Kind {
 
     fn try_from(kind: WireKind) -> Result<Self, ConvertError> {
         match kind {
-            WireKind::AlterTable(wire::AlterTable { table, statement }) => {
-                Ok(Self::AlterTable { table, statement })
-            }
+            WireKind::AlterTable(it) => Ok(Self::AlterTable(it)),
             WireKind::ShardKeyspace(it) => it.try_into(),
             WireKind::MoveShards(it) => MoveShards::try_from(it).map(Self::from),
         }
@@ -86,7 +84,9 @@ impl TryFrom<RequestedKind> for Kind {
 
     fn try_from(kind: RequestedKind) -> Result<Self, ConvertError> {
         Self::try_from(match kind {
-            RequestedKind::AlterTable(it) => WireKind::AlterTable(it),
+            RequestedKind::AlterTable(it) => {
+                WireKind::AlterTable(wire::AlterTable::of(it.statement))
+            }
             RequestedKind::ShardKeyspace(it) => WireKind::ShardKeyspace(it),
             RequestedKind::MoveShards(mut it) => {
                 // A request lacks these replica set names. Use placeholders, which the coordinator replaces later.
@@ -104,9 +104,7 @@ impl From<Kind> for WireKind {
     fn from(kind: Kind) -> Self {
         let texts = |ranges: &[KeyRange]| ranges.iter().map(KeyRange::to_string).collect();
         match kind {
-            Kind::AlterTable { table, statement } => {
-                Self::AlterTable(wire::AlterTable { table, statement })
-            }
+            Kind::AlterTable(it) => Self::AlterTable(it),
             Kind::ShardKeyspace(it) => Self::ShardKeyspace(wire::ShardKeyspace {
                 shards: it.shards.into(),
                 padding: it.padding.into(),

@@ -46,14 +46,13 @@ class Steps:
         if kind == "shard":
             layout = draw_layout(dice, writes.tables, is_for_workflow=True)
         if phases[-1].command == "complete":
-            self.is_sharded |= kind == "shard" and not any(it.actions for it in writes.tables)
+            self.is_sharded |= kind == "shard"
             self.is_spread |= self.is_sharded and kind in ("copy", "clone")
         self.drawn.append(Step(kind, phases, dice.randrange(10000), layout))
 
     def add_alter(self, kind: str) -> None:
         dice, writes = self.dice, self.writes
-        # The first table has no foreign key, which would prevent a copy.
-        table = writes.tables[0] if dice.chance(0.7) else dice.choice(writes.tables)
+        table = dice.choice(writes.tables)
         alter = draw_alter(dice, table, writes.client(), len(self.drawn), self.altered_columns)
         course = dice.weighted({it: weight for it, weight in COURSES.items() if alter.undo or "back" not in it})
         if "UNIQUE" in alter.clauses:

@@ -67,7 +67,7 @@ def what_cannot_move_is_refused_and_a_foreign_write_is_found(stage: Stage) -> No
         with fails(words):
             stage.move(shards, to)
     shop.run("CREATE VIEW v AS SELECT 1", "CREATE EVENT e ON SCHEDULE EVERY 1 DAY DO DO 1")
-    with fails("only a clone can move view v", "event e"):
+    with fails("event e"):
         stage.move(shop.name, SECOND, COPY)
     shop.run("DROP VIEW v", "DROP EVENT e")
     move = stage.move(shop.name, SECOND, COPY)

@@ -145,8 +145,7 @@ def a_new_unique_key_meets_duplicates(stage: Stage) -> None:
 
 
 @scenario(14)
-def cascades_are_refused_and_other_foreign_keys_hold(stage: Stage) -> None:
-    """MySQL can leave cascaded changes out of the binary log, so the copy would keep deleted rows."""
+def foreign_keys_hold_through_a_sharding(stage: Stage) -> None:
     twins = Twins(stage)
     twins.run(
         "CREATE TABLE parent (id INT PRIMARY KEY)",
@@ -155,12 +154,7 @@ def cascades_are_refused_and_other_foreign_keys_hold(stage: Stage) -> None:
         f"INSERT INTO parent VALUES {', '.join(f'({it})' for it in range(50))}",
         f"INSERT INTO child VALUES {', '.join(f'({it % 50}, {it})' for it in range(200))}",
     )
-    for table in ("parent", "child"):
-        with fails("foreign key"):
-            twins.alter(table, "ADD fresh INT")
     vschema = vschema_of(parent=("id", "hash"), child=("parent", "hash"))
-    with fails("owned", "cascades"):
-        stage.shard(twins.name, vschema)
     twins.run("ALTER TABLE child DROP FOREIGN KEY owned", "ALTER TABLE child ADD CONSTRAINT owned FOREIGN KEY (parent) REFERENCES parent (id)")
     workflow = stage.shard(twins.name, vschema)
     workflow.wait("ready")

@@ -135,10 +135,10 @@ def shard(cluster: Cluster, load: Load, vschema: str) -> Workflow:
 
 
 def add_key_to_history(cluster: Cluster) -> None:
-    """With the statements of the manual. A plain ALTER TABLE would number the rows differently on each replica."""
-    statements = [it.strip(" ;") for it in KEY_PAGE.read_text().splitlines() if it.startswith("    ")]
-    with cluster.application(KEYSPACE) as session:
-        session.run(*statements)
+    """With the statement of the manual. A plain ALTER TABLE would number the rows differently on each replica."""
+    statement = KEY_PAGE.read_text().split("--sql '")[1].split("'")[0]
+    cluster.vtctl("schema", "apply", "--keyspace", KEYSPACE, "--sql", statement)
+    cluster.vtctl("workflow", "complete", f"{KEYSPACE}.history")
 
 
 def play(cluster: Cluster) -> None:

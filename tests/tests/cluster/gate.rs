@@ -98,6 +98,7 @@ mod two_sets {
         commits_on_two_replica_sets_are_atomic => async |it| movement(it, &["70"]).await,
         every_column_type_survives_an_online_alter_and_a_sharding => async |it| movement(it, &["17"]).await,
         every_kind_of_table_moves_there_and_back => async |it| movement(it, &["80"]).await,
+        foreign_keys_are_added_and_dropped_online => async |it| movement(it, &["225"]).await,
         generated_ddl_keeps_every_row_findable => sharded_changes::generated_changes,
         generated_statements_answer_as_on_one_server => sharding::generated_statements,
     }

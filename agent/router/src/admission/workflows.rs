@@ -91,22 +91,27 @@ impl Admission<'_> {
             {
                 continue;
             }
-            let changed =
-                DdlStatement::parse_within(sql, statement.span, &options).changed_tables();
-            let changed = Vec::from_iter(changed.iter().map(ObjectName::texts));
+            let ddl = DdlStatement::parse_within(sql, statement.span, &options);
+            let [changed, redefined] = [ddl.changed_tables(), ddl.redefined_tables()]
+                .map(|all| Vec::from_iter(all.iter().map(ObjectName::texts)));
             for keyspace in &busy {
-                let mut tables = changed
-                    .iter()
-                    .filter(|(schema, _)| {
-                        case.same(schema.as_deref().unwrap_or(own), keyspace.name.as_str())
-                    })
-                    .peekable();
+                let is_own = |(schema, _): &&(Option<String>, String)| {
+                    case.same(schema.as_deref().unwrap_or(own), keyspace.name.as_str())
+                };
+                let mut tables = changed.iter().filter(is_own).peekable();
+                let is_redefined = |table: &String| {
+                    let mut own = redefined.iter().filter(is_own);
+                    own.any(|it| case.may_mean(&it.1, table))
+                };
                 let is_concerned = changed.is_empty() || tables.peek().is_some();
                 let is_hit = |table: &str| {
                     table.is_empty() && is_concerned
                         || tables.clone().any(|it| case.may_mean(&it.1, table))
                 };
-                if let Some(workflow) = keyspace.workflows.iter().find(|it| is_hit(&it.table)) {
+                let mut all = keyspace.workflows.iter();
+                if let Some(workflow) =
+                    all.find(|it| is_hit(&it.table) || it.related_tables.iter().any(is_redefined))
+                {
                     return Err(WorkflowError::InWorkflow(workflow.name.clone()).into());
                 }
             }

@@ -1,7 +1,8 @@
 //! Recognises statements that failed because a workflow switched their keyspace from its old shards to new ones.
 //!
 //! The switch renames the old tables, so a statement planned for them fails without running: with error 1146, or 1049
-//! once their schema is dropped. A move between replica sets makes the old copy read-only: error 3989.
+//! once their schema is dropped. A move between replica sets makes the old copy read-only: error 3989. An online
+//! ALTER TABLE that moves foreign keys or triggers gives its table another name for a moment.
 
 use vt_proto::routing::{KeyspaceRoute, RoutingSnapshot};
 use vt_wire::error_code::{BAD_DATABASE, ErrorCode};
@@ -11,6 +12,7 @@ use crate::error::{RouterError, WorkflowError};
 use crate::state::State;
 
 pub const NO_SUCH_TABLE: ErrorCode = 1146;
+const INVALID_VIEW: ErrorCode = 1356;
 const SCHEMA_READ_ONLY: ErrorCode = 3989;
 
 /// Whether the keyspace had other shards in `before`, or a table that moves between keyspaces has switched since.
@@ -29,14 +31,21 @@ pub fn has_switched(before: &RoutingSnapshot, now: &KeyspaceRoute) -> bool {
 pub fn replan_for(
     worker: &Worker,
     state: &State,
-    code: ErrorCode,
-    message: &[u8],
+    (code, message): (ErrorCode, &[u8]),
+    is_replica: bool,
 ) -> Option<RouterError> {
-    let may_be_switch = [NO_SUCH_TABLE, BAD_DATABASE, SCHEMA_READ_ONLY].contains(&code);
+    let may_be_switch =
+        [NO_SUCH_TABLE, INVALID_VIEW, BAD_DATABASE, SCHEMA_READ_ONLY].contains(&code);
     let account = state
         .common
         .account_for_replan()
         .filter(|_| may_be_switch)?;
+    if [NO_SUCH_TABLE, INVALID_VIEW].contains(&code) {
+        let mut hidden = worker.topology.alters().hidden(is_replica).into_iter();
+        if let Some((keyspace, _)) = hidden.find(|it| is_about(it, code, message)) {
+            return Some(RouterError::RoutingChanged(keyspace));
+        }
+    }
     let now = worker.topology.load();
     let mut moving = now.keyspaces.iter().filter(|it| match code {
         SCHEMA_READ_ONLY => it.moving().is_some(),
@@ -45,6 +54,15 @@ pub fn replan_for(
     let keyspace =
         moving.find(|it| it.name.as_str() == state.database_name() || mentions(message, it))?;
     Some(RouterError::RoutingChanged(keyspace.name.to_string()))
+}
+
+/// Whether the error may mean that this table is missing. That of a view names only the view.
+fn is_about((keyspace, table): &(String, String), code: ErrorCode, message: &[u8]) -> bool {
+    let message = String::from_utf8_lossy(message).to_lowercase();
+    // The message is in the client's character set, in which a name that is not ASCII may be spelled differently.
+    let names_table = !table.is_ascii() || message.contains(&format!(".{}'", table.to_lowercase()));
+    message.contains(&format!("'{}", keyspace.to_lowercase()))
+        && (names_table || code == INVALID_VIEW)
 }
 
 /// Refuses an unplanned request if its keyspace has since been resharded: it would run only in the first shard.

@@ -352,8 +352,12 @@ impl Relay<'_, '_> {
             _ if is_open => Judgement::Replace(self.outcome_unknown()),
             Some(reason) if is_all => Judgement::Stop(Stop::NotRun(reason)),
             None if is_all
-                && let Some(error) =
-                    replan_for(self.worker, self.state, error.code, error.message) =>
+                && let Some(error) = replan_for(
+                    self.worker,
+                    self.state,
+                    (error.code, error.message),
+                    !self.place.is_primary(),
+                ) =>
             {
                 Judgement::Stop(Stop::Switched(error))
             }

@@ -5,6 +5,7 @@ mod in_shards;
 mod lookups;
 mod tables;
 mod temporary;
+mod yielding;
 
 use std::rc::Rc;
 
@@ -17,6 +18,8 @@ use vt_wire::error_code::{ErrorCode, UNKNOWN_ERROR};
 use vt_wire::result_set::TextResult;
 
 use self::tables::TableDdl;
+use self::yielding::Patience;
+pub use self::yielding::run_yielding;
 use super::metadata::MetadataQuery;
 use super::sequences::COUNTER_TABLE;
 use super::variables::has_variable_in_trigger;
@@ -45,6 +48,8 @@ pub struct Ddl {
     names: Rc<Names>,
     /// `None` if the DDL changes no table, or the session targets specific shards.
     tables: Option<TableDdl>,
+    /// Set if a shard gives up its wait for a lock after a second, and tries again.
+    patience: Option<Patience>,
 }
 
 /// The response of the first shard that had not yet applied the DDL.
@@ -116,6 +121,7 @@ impl DdlPlanner<'_> {
             has_rows: true,
             commits: false,
             tables: None,
+            patience: None,
             copied: copied(&home),
             names: Rc::clone(home.names),
         }))
@@ -173,6 +179,7 @@ impl DdlPlanner<'_> {
             done: definition.done().to_vec(),
             has_rows: definition.has_rows,
             tables: is_checked.then(|| TableDdl::of(&home, &definition, sql, is_temporary)),
+            patience: None,
             copied: copied(&home),
             commits: traits.intersects(Traits::IMPLICIT_COMMIT),
             names: Rc::clone(home.names),

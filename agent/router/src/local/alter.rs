@@ -3,12 +3,14 @@
 use vt_interpreter::Row;
 use vt_proto::wire::SchemaChangeMethod as Method;
 use vt_sql::Kind;
-use vt_sql::ddl::{AlterSettings, Divergence, TableChange, decode, defined_table};
+use vt_sql::ddl::{
+    ALGORITHM_REFUSALS, AlterSettings, Divergence, TableChange, decode, defined_table,
+};
 use vt_sql::splice::qualified;
 use vt_wire::error_code::{NOT_SUPPORTED_YET, sql_state};
 
 use super::LocalReply;
-use super::migrations::{Migrations, refused, uuid_row};
+use super::migrations::{Migrations, cannot_copy, refused, uuid_row};
 use crate::analysis::prepare::{Source, source};
 use crate::analysis::statements_with_text;
 use crate::backend::own_account::if_table_exists;
@@ -16,7 +18,7 @@ use crate::backend::{Failure, Worker};
 use crate::catalog::is_sharded;
 use crate::definitions::Inspector;
 use crate::error::RouterError;
-use crate::execute::Executor;
+use crate::execute::{Executor, Reply, run_yielding};
 use crate::state::{Database, State, variables::DdlStrategy};
 
 /// Variables that change the values of expressions, and that the binary log leaves out.
@@ -48,6 +50,11 @@ fn keyspace_for_online(worker: &Worker, state: &State, sql: &[u8]) -> Option<Str
         .ddl_strategy
         .map_or(keyspace.online_ddl, |it| it != DdlStrategy::Direct);
     is_wanted.then(|| keyspace.name.to_string())
+}
+
+/// Whether MySQL has refused to change only metadata, and no shard has been changed.
+fn needs_copy(error: &RouterError) -> bool {
+    ALGORITHM_REFUSALS.contains(&error.code()) && !error.to_string().contains("(done in ")
 }
 
 /// Whether the router must handle this ALTER when it runs: to run it online, or to check for replica divergence.
@@ -114,11 +121,17 @@ impl OnlineAlter<'_, '_> {
         let is_copyable = settings.is_some() && text.as_bytes() == sql;
         let statement = settings.unwrap_or_default().attach(&text);
         if vitess.is_none_or(|(_, prefers_instant)| prefers_instant) {
-            let migrations = Migrations::of(self.executor);
-            match migrations.method_of(&keyspace, &statement).await? {
+            let planned = Migrations::of(self.executor)
+                .plan(&keyspace, &statement)
+                .await?;
+            match planned.method() {
                 Method::Online => {}
-                Method::Blocking if vitess.is_some() => {}
-                _ => return Ok(None),
+                Method::Blocking => return Err(cannot_copy(&planned.problems).into()),
+                method => match self.alter_in_place(&keyspace, sql, method).await {
+                    Err(Failure::Answer(error))
+                        if method != Method::Direct && needs_copy(&error) => {}
+                    outcome => return outcome,
+                },
             }
         }
         if !is_copyable {
@@ -143,6 +156,41 @@ impl OnlineAlter<'_, '_> {
         outcome?;
         crate::definitions::announce_ddl(self.executor.shared).await;
         Ok(Some(LocalReply::Changed(warnings)))
+    }
+
+    /// Runs a statement that is over at once, without letting other sessions wait for an open transaction. `None` if it
+    /// may take long, and must wait for its locks.
+    async fn alter_in_place(
+        &mut self,
+        keyspace: &str,
+        sql: &[u8],
+        method: Method,
+    ) -> Result<Option<LocalReply>, Failure> {
+        let (state, options) = (
+            &self.executor.state,
+            self.executor.state.common.lex.for_utf8(),
+        );
+        let text = decode(sql, &state.charset());
+        let change = TableChange::parse(&text, &options).unwrap_or_default();
+        // With its algorithm, the statement fails if MySQL would have to rebuild the table after all.
+        let statement = match method {
+            _ if change.allows_writes && !change.is_brief => return Ok(None),
+            _ if text.as_bytes() != sql => sql.to_vec(),
+            Method::Instant => change.qualified_statement("ALGORITHM=INSTANT").into_bytes(),
+            Method::Inplace => change
+                .qualified_statement("ALGORITHM=INPLACE, LOCK=NONE")
+                .into_bytes(),
+            _ => sql.to_vec(),
+        };
+        self.executor.check_syntax(sql).await?;
+        self.check_replicas_agree(sql).await?;
+        Ok(Some(
+            match run_yielding(self.executor, keyspace, &statement).await? {
+                Reply::Changed(changes, _) => LocalReply::Changed(changes),
+                Reply::Packets(answer) => LocalReply::Packets(answer),
+                _ => LocalReply::Done,
+            },
+        ))
     }
 
     /// Refuses a statement after which the replicas would have other values than the primary.

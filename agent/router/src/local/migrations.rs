@@ -9,9 +9,9 @@ use vt_interpreter::Changes;
 use vt_planner::vitess::{Like, MigrationVerb, Rows};
 use vt_proto::wire::{
     AgentRequest, AlterTable, ChangeWorkflowRequest, ListWorkflowsRequest, PlanSchemaChangeRequest,
-    SchemaChangeMethod as Method, StartWorkflowRequest, SwitchVerification, Workflow,
-    WorkflowAction as Action, WorkflowAnswer, WorkflowQuestion, WorkflowView, agent_request,
-    start_workflow_request, workflow::Kind, workflow_question::What,
+    StartWorkflowRequest, SwitchVerification, Workflow, WorkflowAction as Action, WorkflowAnswer,
+    WorkflowCheckResult, WorkflowQuestion, WorkflowView, agent_request, start_workflow_request,
+    workflow::Kind, workflow_question::What,
 };
 use vt_proto::workflow::{DUPLICATE_MARK, UNVERIFIED, WorkflowState};
 use vt_sql::ddl::AlterSettings;
@@ -129,6 +129,20 @@ fn stopped(error: &str) -> RouterError {
     }
 }
 
+/// The error for a statement that cannot run online. If MySQL itself refuses the statement, it has MySQL's number.
+pub(super) fn cannot_copy(problems: &[String]) -> RouterError {
+    match problems
+        .iter()
+        .find(|it| it.ends_with(')') && it.contains("(error "))
+    {
+        Some(refusal) => stopped(&format!("{refusal}; ")),
+        None => refused(format!(
+            "{}; after SET ddl_strategy = 'direct', MySQL alters the table and may block writes",
+            problems.join("; ")
+        )),
+    }
+}
+
 /// A session's requests to the leading coordinator about online schema changes.
 #[derive(Clone, Copy)]
 pub(super) struct Migrations<'a> {
@@ -192,17 +206,17 @@ impl<'a> Migrations<'a> {
             .map(drop)
     }
 
-    pub(super) async fn method_of(
+    pub(super) async fn plan(
         &self,
         keyspace: &str,
         statement: &str,
-    ) -> Result<Method, RouterError> {
+    ) -> Result<WorkflowCheckResult, RouterError> {
         let request = PlanSchemaChangeRequest {
             keyspace: keyspace.to_owned(),
             statements: vec![statement.to_owned()],
         };
         let answer = self.ask_about_workflows(What::Plan(request)).await?;
-        Ok(answer.check.unwrap_or_default().method())
+        Ok(answer.check.unwrap_or_default())
     }
 
     pub(super) async fn start_workflow(
@@ -214,10 +228,9 @@ impl<'a> Migrations<'a> {
         let request = StartWorkflowRequest {
             label: String::new(),
             keyspace,
-            kind: Some(start_workflow_request::Kind::AlterTable(AlterTable {
-                table: String::new(),
+            kind: Some(start_workflow_request::Kind::AlterTable(AlterTable::of(
                 statement,
-            })),
+            ))),
             switch_wanted,
             ..StartWorkflowRequest::default()
         };
@@ -233,7 +246,7 @@ impl<'a> Migrations<'a> {
             .iter()
             .for_each(|it| warnings.add(warning(it)));
         match answer.id {
-            0 => Err(refused(check.problems.join("; "))),
+            0 => Err(cannot_copy(&check.problems)),
             id => Ok((id, warnings)),
         }
     }

@@ -63,7 +63,9 @@ impl Switches {
     }
 
     pub(super) fn has_replans_left(&self, worker: &Worker) -> bool {
-        self.replans < REPLANS_MAX || self.awaits_reopening(worker)
+        self.replans < REPLANS_MAX
+            || self.awaits_reopening(worker)
+            || self.replans < REPLANS_IN_MOVE_MAX && has_hidden_tables(worker)
     }
 
     /// Whether to keep retrying: routers learn that a shard move was aborted before the shards are writable again.
@@ -83,6 +85,10 @@ impl Switches {
     }
 }
 
+fn has_hidden_tables(worker: &Worker) -> bool {
+    !worker.topology.alters().hidden(true).is_empty()
+}
+
 /// Turns "no such table" into a retry if a workflow's switch has moved the table.
 pub(super) fn explained_by_switch(worker: &Worker, state: &State, failure: Failure) -> Failure {
     let Failure::Answer(error) = &failure else {
@@ -93,7 +99,8 @@ pub(super) fn explained_by_switch(worker: &Worker, state: &State, failure: Failu
         RouterError::OverShards(_) if error.code() != TOO_BIG_SELECT => NO_SUCH_TABLE,
         _ => error.code(),
     };
-    replan_for(worker, state, code, error.to_string().as_bytes()).map_or(failure, Failure::Answer)
+    replan_for(worker, state, (code, error.to_string().as_bytes()), false)
+        .map_or(failure, Failure::Answer)
 }
 
 fn is_in(database: Option<&Database>, keyspace: &KeyspaceRoute) -> bool {
@@ -210,7 +217,7 @@ impl SwitchFollower<'_> {
             && snapshot.is_some_and(|it| {
                 it.keyspaces.iter().any(|it| {
                     it.has_two_layouts() || it.moving().is_some() && !it.is_handing_over()
-                })
+                }) || has_hidden_tables(self.worker)
             })
     }
 

@@ -239,7 +239,9 @@ impl Feed {
                 return Err(lacks_right(user, "'*'").into());
             }
             Some(Mark::Alter { schema, statement }) => vec![like(&schema, &statement)],
-            Some(Mark::Switch | Mark::Split) => return Err(switched(self.open.as_ref()).into()),
+            Some(Mark::Switch | Mark::Split | Mark::AlterShards { .. }) => {
+                return Err(switched(self.open.as_ref()).into());
+            }
         };
         self.held.extend(events.into_iter().map(Bytes::from));
         self.drop_held_rows();

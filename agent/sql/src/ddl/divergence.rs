@@ -13,7 +13,7 @@ use crate::value::string;
 /// condition finds AUTO_INCREMENT columns, whose counters can differ between servers after a rollback.)
 const IS_UNORDERED: &str = "SUM(column_key = 'PRI') = 0";
 const IS_NUMBERED: &str = "extra LIKE '%auto_increment%'";
-const COPY_ADVICE: &str = "Create a table LIKE it, alter that, fill it with INSERT ... SELECT and rename both; see docs/operations/add-a-primary-key.md";
+const COPY_ADVICE: &str = "Change it online with `vtctl schema apply`, or fill an altered table LIKE it with INSERT ... SELECT; see docs/operations/add-a-primary-key.md";
 const SETTING_ADVICE: &str =
     "is not replicated. Send the statement in a session that has not set it";
 

@@ -18,7 +18,7 @@ fn is_plain(value: &str) -> bool {
 }
 
 impl AlterSettings {
-    pub const NAMES: [&'static str; 9] = [
+    pub const NAMES: [&'static str; 10] = [
         "time_zone",
         "sql_mode",
         "character_set_connection",
@@ -26,6 +26,7 @@ impl AlterSettings {
         "default_week_format",
         "div_precision_increment",
         "explicit_defaults_for_timestamp",
+        "foreign_key_checks",
         "innodb_strict_mode",
         "lc_time_names",
     ];
@@ -41,6 +42,12 @@ impl AlterSettings {
 
     pub fn get(&self, name: &str) -> Option<&str> {
         self.0.get(name).map(String::as_str)
+    }
+
+    /// Whether the rows must satisfy a foreign key that the statement adds.
+    pub fn checks_foreign_keys(&self) -> bool {
+        let value = self.get("foreign_key_checks").unwrap_or_default();
+        !["0", "OFF", "FALSE"].contains(&value.to_ascii_uppercase().as_str())
     }
 
     /// The variable's value as SQL.
@@ -180,7 +187,11 @@ mod tests {
     #[test]
     fn a_scripts_settings_are_tracked_through_user_variables() {
         for (script, wanted) in [
-            ("SET foreign_key_checks = 0; SET NAMES utf8mb4", Ok("X")),
+            ("SET unique_checks = 0; SET NAMES utf8mb4", Ok("X")),
+            (
+                "SET foreign_key_checks = 0",
+                Ok("SET foreign_key_checks = 0; X"),
+            ),
             (
                 "/*!40103 SET TIME_ZONE='+09:00' */",
                 Ok("SET time_zone = '+09:00'; X"),

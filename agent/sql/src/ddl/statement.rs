@@ -239,6 +239,15 @@ impl<'a> DdlStatement<'a> {
         self.actions().flat_map(Action::foreign_keys)
     }
 
+    /// The tables whose definition the statement may change. Unlike [`Self::changed_tables`], it leaves out TRUNCATE
+    /// and the tables that are only referred to.
+    pub fn redefined_tables(&self) -> Vec<ObjectName> {
+        let mut tables = self.changed_tables();
+        let is_truncate = self.words().is(0, "TRUNCATE");
+        tables.truncate(if is_truncate { 0 } else { self.targets().len() });
+        tables
+    }
+
     /// The tables whose definition or rows the statement may change, and those that it references in a foreign key or
     /// copies with TABLE. Temporary tables are left out.
     pub fn changed_tables(&self) -> Vec<ObjectName> {

@@ -6,8 +6,6 @@ use std::{
     time::Instant,
 };
 
-use vt_sql::base_table::NOT_A_VIEW;
-
 use super::session::{Session, number, text};
 use crate::error::Result;
 use crate::plan::{
@@ -15,7 +13,7 @@ use crate::plan::{
     hashes::SOURCE_HASH,
     key::{Key, RowKey},
     places::Places,
-    table::{Name, joined, quoted},
+    table::{Name, joined},
     throttle::next_chunk_rows,
 };
 
@@ -41,23 +39,35 @@ impl Cursor {
     pub async fn range(&self, session: &mut Session, flow: &Flow) -> Result<Range> {
         let (from, began) = (self.last_key.clone(), Instant::now());
         let rows = self.range_rows.unwrap_or(FIRST_ROWS);
-        let to = if flow.source_key.columns.is_empty() {
-            None
-        } else {
-            session.range_end(flow, from.as_deref(), rows).await?
-        };
+        let to = session.range_end(flow, from.as_deref(), rows).await?;
         Ok(Range { from, to, began })
     }
 
     pub fn advance(&mut self, range: &Range, rows: u64, rows_min: u64) {
+        self.pass(range);
+        self.count(range, rows, rows_min);
+    }
+
+    /// Moves behind a range, which need not have been compared yet.
+    pub fn pass(&mut self, range: &Range) {
+        self.flow += usize::from(range.to.is_none());
+        self.range_rows.take_if(|_| range.to.is_none());
+        self.last_key.clone_from(&range.to);
+    }
+
+    /// Counts the rows of a range that has been compared, and adapts the size of the table's next ranges.
+    pub fn count(&mut self, range: &Range, rows: u64, rows_min: u64) {
         let asked = self.range_rows.unwrap_or(FIRST_ROWS);
         self.rows += rows;
-        self.flow += usize::from(range.to.is_none());
-        self.range_rows = range
-            .to
-            .as_ref()
-            .map(|_| next_chunk_rows(asked, range.began.elapsed(), rows_min));
-        self.last_key.clone_from(&range.to);
+        let last_key = self.last_key.as_ref();
+        self.range_rows = last_key.map(|_| next_chunk_rows(asked, range.began.elapsed(), rows_min));
+    }
+
+    /// Moves past link tables, which may have rows that their sources have lost.
+    pub fn skip_links(&mut self, flows: &[Flow]) {
+        self.flow = self
+            .flow
+            .max(flows.iter().filter(|it| it.link.is_some()).count());
     }
 }
 
@@ -84,11 +94,7 @@ impl Range {
 
     /// The query that selects `items` in this range from all `tables`. Each row is in exactly one of them.
     pub fn query(&self, items: &str, tables: &[Name], key: &Key) -> String {
-        let hint = match key.index.as_str() {
-            "" => NOT_A_VIEW.to_owned(),
-            index => format!("FORCE INDEX ({})", quoted(index)),
-        };
-        let condition = self.condition(key);
+        let (hint, condition) = (key.hint(), self.condition(key));
         let each = tables
             .iter()
             .map(|it| format!("SELECT {items} FROM {it} {hint} WHERE {condition}"));
@@ -156,10 +162,59 @@ impl Reading {
     /// `remote` reads the flow's sources if they are on another server.
     pub async fn take(
         session: &mut Session,
-        mut remote: Option<&mut Session>,
+        remote: Option<&mut Session>,
         flow: &Flow,
         range: &Range,
     ) -> Result<Self> {
+        let joined = match remote {
+            None => Self::by_join(session, flow, range).await?,
+            Some(_) => None,
+        };
+        let (rows, mut different) = match joined {
+            Some(found) => found,
+            None => Self::by_hashes(session, remote, flow, range).await?,
+        };
+        different.extend(session.unreachable_rows(flow, range).await?);
+        let converted = converted_hashes(session, flow, range).await?;
+        Ok(Self {
+            rows,
+            different,
+            converted,
+        })
+    }
+
+    /// The source's row count and the keys that differ. None: a join cannot tell, or the target has further rows.
+    async fn by_join(
+        session: &mut Session,
+        flow: &Flow,
+        range: &Range,
+    ) -> Result<Option<(u64, BTreeSet<RowKey>)>> {
+        let Some([counts, keys]) = flow.joined_comparison(|it| range.condition(it)) else {
+            return Ok(None);
+        };
+        let counts = session.texts::<3>(&counts).await?.pop();
+        let [rows, copied, equal] = counts.unwrap_or_default().map(|it| number(&it));
+        let in_target = range.query("COUNT(*)", &flow.targets, &flow.target_key);
+        if session.number(&in_target).await? != copied {
+            return Ok(None);
+        }
+        let different = if equal < rows {
+            session.rows(&keys).await?
+        } else {
+            Vec::new()
+        };
+        let different = different
+            .iter()
+            .filter_map(|it| flow.source_key.of_result(it));
+        Ok(Some((rows, different.collect())))
+    }
+
+    async fn by_hashes(
+        session: &mut Session,
+        mut remote: Option<&mut Session>,
+        flow: &Flow,
+        range: &Range,
+    ) -> Result<(u64, BTreeSet<RowKey>)> {
         let hashes = flow.row_hashes();
         let [source, targets] = Part::both(flow, &hashes);
         let tables_per_copy = flow.sharding.as_ref().map_or(1, |_| flow.targets.len());
@@ -174,7 +229,7 @@ impl Reading {
             ),
         };
         let (sum, copy_sums) = (sum?, copy_sums?);
-        let mut different = BTreeSet::from_iter(session.unreachable_rows(flow, range).await?);
+        let mut different = BTreeSet::new();
         for (target, copy_sum) in copies.iter().zip(copy_sums) {
             if copy_sum == sum {
                 continue;
@@ -189,12 +244,7 @@ impl Reading {
             let keys = one.keys().chain(other.keys());
             different.extend(keys.filter(|it| one.get(*it) != other.get(*it)).cloned());
         }
-        let converted = converted_hashes(session, flow, range).await?;
-        Ok(Self {
-            rows: sum.0,
-            different,
-            converted,
-        })
+        Ok((sum.0, different))
     }
 
     /// Adds the rows whose converted columns are wrong. `session` must be outside the snapshot, where INSERT ... SELECT

@@ -1,21 +1,30 @@
 //! Reads definitions and sizes of tables from the server, and creates empty copies of them.
 
 use vt_planner::sharding::{COUNTER_TABLE, Column};
+use vt_sql::{LexOptions, ddl::DdlStatement};
 
 use super::session::{Session, number};
 use crate::error::{Error, Result};
-use crate::plan::table::{Index, Name, Table, joined, list, literal, quoted};
+use crate::plan::table::{Index, Name, Table, joined, literal, quoted};
 use crate::plan::{
     flow::Flow,
     key::{Encoding, Key, RowKey},
+    ties::keep_index,
 };
 
-fn is_named(name: &Name) -> String {
+pub fn is_named(name: &Name) -> String {
     format!(
         "table_schema = {} AND table_name = {}",
         literal(&name.schema),
         literal(&name.table)
     )
+}
+
+/// Whether a clause of [`Session::constraints`] is a foreign key.
+pub fn is_foreign_key(constraint: &str) -> bool {
+    let statement = format!("CREATE TABLE t ({constraint})");
+    let parsed = DdlStatement::parse(statement.as_bytes(), &LexOptions::default());
+    parsed.foreign_keys().next().is_some()
 }
 
 impl Session {
@@ -75,23 +84,27 @@ impl Session {
             default_expression: extra.contains("DEFAULT_GENERATED").then_some(default),
             ..Column::described(&name, &kind, &whole, &collation, &extra)
         };
-        let columns = Vec::from_iter(self.texts(&sql).await?.into_iter().map(column));
+        let described: Vec<[String; 8]> = self.texts(&sql).await?;
+        let virtual_columns = described.iter().filter(|it| it[4].contains("VIRTUAL"));
+        let virtual_columns = Vec::from_iter(virtual_columns.map(|it| it[0].to_lowercase()));
+        let columns = Vec::from_iter(described.into_iter().map(column));
         if columns.is_empty() {
             return Err(Error::TableChanged(format!(
                 "table {name} does not exist: cancel or complete the workflow"
             )));
         }
         let sql = format!(
-            "SELECT index_name, non_unique, IF(sub_part IS NULL, column_name, '') FROM information_schema.statistics \
+            "SELECT index_name, non_unique, IF(sub_part IS NULL, column_name, ''), column_name FROM information_schema.statistics \
              WHERE {filter} AND index_type = 'BTREE' AND is_visible = 'YES' ORDER BY index_name <> 'PRIMARY', index_name, seq_in_index"
         );
-        let parts: Vec<[String; 3]> = self.texts(&sql).await?;
+        let parts: Vec<[String; 4]> = self.texts(&sql).await?;
         let indexes = parts
             .chunk_by(|one, other| one[0] == other[0])
             .map(|parts| Index {
                 name: parts[0][0].clone(),
                 is_unique: parts[0][1] == "0",
                 columns: parts.iter().map(|it| it[2].to_lowercase()).collect(),
+                parts: parts.iter().map(|it| it[3].to_lowercase()).collect(),
             });
         let sql = format!(
             "SELECT generation_expression FROM information_schema.columns WHERE {filter} AND generation_expression <> '' \
@@ -102,6 +115,7 @@ impl Session {
             name: name.table.clone(),
             columns,
             indexes: indexes.collect(),
+            virtual_columns,
         })
     }
 
@@ -117,21 +131,6 @@ impl Session {
         );
         let [rows, bytes] = self.texts(&sql).await?.pop().unwrap_or_default();
         Ok((number(&rows), number(&bytes)))
-    }
-
-    /// Reports views, triggers and other stored programs. They have definers, so the agent cannot create them in
-    /// shards.
-    pub async fn stored_objects(&mut self, schemas: &[String]) -> Result<Vec<String>> {
-        let schemas = list(schemas);
-        let sql = format!(
-            "SELECT DISTINCT 'view', table_name FROM information_schema.views WHERE table_schema IN ({schemas}) \
-             UNION ALL SELECT DISTINCT 'trigger', trigger_name FROM information_schema.triggers WHERE trigger_schema IN ({schemas}) \
-             UNION ALL SELECT DISTINCT LOWER(routine_type), routine_name FROM information_schema.routines WHERE routine_schema IN ({schemas}) \
-             UNION ALL SELECT DISTINCT 'event', event_name FROM information_schema.events WHERE event_schema IN ({schemas}) \
-             UNION ALL SELECT DISTINCT CONCAT(engine, ' table'), table_name FROM information_schema.tables WHERE table_schema IN ({schemas}) AND engine <> 'InnoDB'"
-        );
-        let found = self.texts(&sql).await?.into_iter();
-        Ok(found.map(|[kind, name]| format!("{kind} {name} cannot be copied to the shards; drop it, and create it again after `vtctl workflow complete`")).collect())
     }
 
     /// Whether the key allows range scans. MySQL scans the whole table for an ENUM, or for mixed ASC and DESC columns.
@@ -156,13 +155,13 @@ impl Session {
         let (key, mut to) = (&flow.source_key, None::<RowKey>);
         let offset = rows.div_ceil(flow.sources.len() as u64) - 1;
         // Each source table is searched only up to the end found so far, so MySQL does all key comparisons.
-        for source in &flow.sources {
+        for source in flow.sources.iter().filter(|_| key.indexed > 0) {
             let sql = format!(
-                "SELECT {} FROM {source} FORCE INDEX ({}) WHERE {} ORDER BY {} LIMIT 1 OFFSET {offset}",
+                "SELECT {} FROM {source} {} WHERE {} {} LIMIT 1 OFFSET {offset}",
                 key.select(),
-                quoted(&key.index),
+                key.hint(),
                 key.is_within(from, to.as_deref()),
-                key.names()
+                key.order()
             );
             let found = self.rows(&sql).await?.pop();
             to = found.and_then(|it| key.of_result(&it)).or(to);
@@ -180,10 +179,15 @@ impl Session {
         self.number(&sql).await
     }
 
-    /// The table's CHECK and FOREIGN KEY clauses.
-    pub async fn constraints(&mut self, name: &Name) -> Result<Vec<String>> {
+    pub async fn definition(&mut self, name: &Name) -> Result<String> {
         let shown = self.texts(&format!("SHOW CREATE TABLE {name}")).await?;
         let [_, definition] = shown.into_iter().next().unwrap_or_default();
+        Ok(definition)
+    }
+
+    /// The table's CHECK and FOREIGN KEY clauses.
+    pub async fn constraints(&mut self, name: &Name) -> Result<Vec<String>> {
+        let definition = self.definition(name).await?;
         let lines = definition
             .lines()
             .filter(|it| it.starts_with("  CONSTRAINT `"));
@@ -245,7 +249,14 @@ impl Session {
             .await?
             .into_iter()
             .map(|it| format!("DROP CHECK {}", quoted(&it)));
-        let adds = constraints.iter().map(|it| format!("ADD {it}"));
+        let mut adds = Vec::from_iter(constraints.iter().map(|it| format!("ADD {it}")));
+        if constraints.iter().any(|it| is_foreign_key(it)) {
+            let sql = format!(
+                "SELECT DISTINCT index_name FROM information_schema.statistics WHERE {} AND index_name <> 'PRIMARY'",
+                is_named(target)
+            );
+            adds.extend(self.column(&sql).await?.iter().map(|it| keep_index(it)));
+        }
         for clauses in [joined(drops, ", "), joined(adds, ", ")] {
             if !clauses.is_empty() {
                 self.ddl(id, &format!("ALTER TABLE {target} {clauses}"))

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use vt_backup::Server;
-use vt_client::{Connection, Row};
+use vt_client::{Connection, Row, within};
 use vt_proto::{gtid::GtidSet, workflow::Mark};
 use vt_sql::base_table::hold_tables;
 use vt_sql::ddl::{AlterSettings, NameCase};
@@ -128,6 +128,31 @@ impl Session {
 
     pub async fn rows(&mut self, sql: &str) -> Result<Vec<Row>> {
         Ok(self.connection.query(sql, STATEMENT_TIME_MAX).await?)
+    }
+
+    /// Passes each row of a query to `take`, without holding them all. After an error the session cannot be used.
+    pub async fn each_row(
+        &mut self,
+        sql: &str,
+        mut take: impl FnMut(Row) -> Result<()>,
+    ) -> Result<()> {
+        let columns = within(
+            STATEMENT_TIME_MAX,
+            self.connection.begin_query(sql.as_bytes()),
+        )
+        .await?;
+        while let Some(row) = within(STATEMENT_TIME_MAX, self.connection.next_row(columns)).await? {
+            take(row)?;
+        }
+        Ok(())
+    }
+
+    /// Runs statements that return no rows, and that need not be in UTF-8.
+    pub async fn run_all(&mut self, statements: &[Vec<u8>]) -> Result<()> {
+        for sql in statements {
+            within(STATEMENT_TIME_MAX, self.connection.begin_query(sql)).await?;
+        }
+        Ok(())
     }
 
     /// Returns the number of affected rows.

@@ -35,6 +35,12 @@ impl Pacer {
             .permit(self.began.elapsed(), pace, replica_lag_ms)
     }
 
+    /// The agent runs on mysqld's host, so its own cores are the server's.
+    pub fn workers(&self, pace: Pace) -> usize {
+        let cores = std::thread::available_parallelism();
+        self.throttle.workers(pace, cores.map_or(1, usize::from))
+    }
+
     pub fn worked_since(&mut self, began: Instant) {
         self.throttle.worked(self.began.elapsed(), began.elapsed());
     }

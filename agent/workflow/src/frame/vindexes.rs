@@ -68,6 +68,7 @@ impl Session {
                 charset: "binary".to_owned(),
                 length: 0,
             },
+            is_nullable: false,
         });
         let query = |it: &[RowKey]| {
             format!(

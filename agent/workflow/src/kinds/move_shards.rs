@@ -97,13 +97,13 @@ async fn check_objects(session: &mut Session, job: &Job, checked: &mut Checked) 
     let schemas = list(&job.schemas);
     let again = "drop it, and create it again after `vtctl workflow complete`";
     let sql = format!(
-        "SELECT DISTINCT 'view', table_name FROM information_schema.views WHERE table_schema IN ({schemas}) \
-         UNION ALL SELECT DISTINCT 'trigger', trigger_name FROM information_schema.triggers WHERE trigger_schema IN ({schemas}) \
-         UNION ALL SELECT DISTINCT LOWER(routine_type), routine_name FROM information_schema.routines WHERE routine_schema IN ({schemas})"
+        "SELECT 'view', table_name FROM information_schema.views WHERE table_schema IN ({schemas}) \
+         UNION ALL SELECT 'trigger', trigger_name FROM information_schema.triggers WHERE trigger_schema IN ({schemas}) \
+         UNION ALL SELECT LOWER(routine_type), routine_name FROM information_schema.routines WHERE routine_schema IN ({schemas}) LIMIT 1"
     );
     for [kind, name] in session.texts(&sql).await? {
         let problem = format!(
-            "only a clone can move {kind} {name}: move to an empty replica set, or {again}"
+            "an older release would not copy {kind} {name}: upgrade the coordinators and the new replica set"
         );
         checked.copy_problems.push(problem);
     }

@@ -1,16 +1,19 @@
 //! Gives a keyspace new shards: every row goes where the new vschema puts it, and the lookups are filled anew.
 
 use vt_planner::sharding::COUNTER_TABLE;
-use vt_proto::wire::WorkflowCheckResult as Checked;
+use vt_proto::{wire::WorkflowCheckResult as Checked, workflow::Mark};
 
-use crate::apply::keys::job::{CopyKind, Counters, Job, Plan};
+use crate::apply::keys::job::{CopyKind, Counters, Job};
 use crate::apply::keys::layouts;
 use crate::error::Result;
 use crate::frame::session::Session;
 use crate::plan::{
+    flow::Flow,
     layout::Extent,
     places::{Places, Side},
     table::Name,
+    ties::Ties,
+    work::Plan,
 };
 
 pub struct ShardKeyspace;
@@ -20,12 +23,31 @@ impl CopyKind for ShardKeyspace {
         layouts::problems(session, job, Extent::Keyspace).await
     }
 
-    async fn create_copies(&self, session: &mut Session, job: &Job) -> Result<()> {
+    async fn create_copies(&self, session: &mut Session, job: &Job) -> Result<Ties> {
         layouts::create_shards(session, job, Extent::Keyspace).await
     }
 
-    async fn plan_tables(&self, session: &mut Session, job: &Job, side: Side) -> Result<Plan> {
+    async fn plan_tables(
+        &self,
+        session: &mut Session,
+        job: &Job,
+        side: Side,
+        _: &Ties,
+    ) -> Result<Plan> {
         layouts::plan_tables(session, job, side, Extent::Keyspace).await
+    }
+
+    /// The log of a keyspace hides its shards, so it can go on unless its readers must learn of other lookup rows, or
+    /// must skip the copies of other reference tables.
+    fn mark(&self, job: &Job, _: Side, plan: &Plan) -> Result<Mark> {
+        let has_copies = |it: &Flow| it.sharding.is_none() && it.targets.len() > 1;
+        let is_alike = |(one, other): (&Flow, &Flow)| {
+            let has_no_lookups = one.lookups.is_empty() && other.lookups.is_empty();
+            has_copies(one) == has_copies(other)
+                && (has_no_lookups || job.vschemas[0] == job.vschemas[1])
+        };
+        let are_alike = plan.flows.iter().zip(&plan.opposite).all(is_alike);
+        Ok(if are_alike { Mark::Split } else { Mark::Switch })
     }
 
     /// Finds the routers' AUTO_INCREMENT counter table in the shards being switched to, if earlier use left one.

@@ -3,7 +3,7 @@
 use vt_planner::sharding::{COUNTER_COLUMNS, COUNTER_TABLE};
 use vt_proto::{wire::WorkflowCheckResult as Checked, workflow::Mark};
 
-use crate::apply::keys::job::{CopyKind, Counters, Job, Plan};
+use crate::apply::keys::job::{CopyKind, Counters, Job};
 use crate::apply::keys::layouts;
 use crate::error::Result;
 use crate::frame::session::Session;
@@ -11,6 +11,8 @@ use crate::plan::{
     layout::Extent,
     places::{Places, Side},
     table::Name,
+    ties::Ties,
+    work::Plan,
 };
 
 pub struct SplitShards;
@@ -20,15 +22,21 @@ impl CopyKind for SplitShards {
         layouts::problems(session, job, Extent::SomeShards).await
     }
 
-    async fn create_copies(&self, session: &mut Session, job: &Job) -> Result<()> {
+    async fn create_copies(&self, session: &mut Session, job: &Job) -> Result<Ties> {
         layouts::create_shards(session, job, Extent::SomeShards).await
     }
 
-    async fn plan_tables(&self, session: &mut Session, job: &Job, side: Side) -> Result<Plan> {
+    async fn plan_tables(
+        &self,
+        session: &mut Session,
+        job: &Job,
+        side: Side,
+        _: &Ties,
+    ) -> Result<Plan> {
         layouts::plan_tables(session, job, side, Extent::SomeShards).await
     }
 
-    fn mark(&self, _: &Places, _: Side) -> Result<Mark> {
+    fn mark(&self, _: &Job, _: Side, _: &Plan) -> Result<Mark> {
         Ok(Mark::Split)
     }
 

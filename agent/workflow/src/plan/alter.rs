@@ -4,8 +4,8 @@ use vt_planner::sharding::Column;
 use vt_sql::ddl::TableChange;
 
 use super::flow::{Flow, implicit_default, needs_value};
-use super::key::Key;
-use super::table::{Table, has_same_type, is_integer, quoted, type_name};
+use super::identity;
+use super::table::{Table, quoted, type_name};
 
 /// The copy from the old table to the new one, and back.
 #[derive(Debug)]
@@ -14,39 +14,15 @@ pub struct Alteration {
     pub back: Flow,
 }
 
-/// Whether the type change preserves which values are equal. If not, copying one row could delete another.
-fn keeps_identity(old: &Column, new: &Column) -> bool {
-    let is_variable = |it| ["varchar", "varbinary"].contains(&type_name(it));
-    has_same_type(old, new)
-        || is_integer(old) && is_integer(new)
-        || is_variable(old) && is_variable(new) && old.collation == new.collation
-}
-
-/// Returns the corresponding key in the new table, which must have an index on it.
-fn key_in(new: &Table, old: &Table, key: &Key, change: &TableChange) -> Option<Key> {
-    let names = key.columns.iter().map(|it| {
-        let name = change.new_name(&it.name)?;
-        let column = new.column(&name).filter(|it| !it.is_generated)?;
-        keeps_identity(&old.columns[it.position], column).then_some(name)
-    });
-    let names: Vec<String> = names.collect::<Option<_>>()?;
-    let index = new
-        .indexes
-        .iter()
-        .find(|it| it.columns.starts_with(&names))?;
-    Key::of(new, &index.name, &names)
-}
-
-/// Plans the copy for a schema change, or returns the reason why a copy cannot make it.
-pub fn plan(change: &TableChange, old: &Table, new: &Table) -> Result<Alteration, String> {
-    if Key::candidates(old).next().is_none() {
-        return Err(Key::missing(&old.name));
-    }
-    let mut keys = Key::candidates(old).filter_map(|it| Some((key_in(new, old, &it, change)?, it)));
-    let (new_key, old_key) = keys.next().ok_or(
-        "it drops the table's unique key, or changes the type or collation of one of its columns; \
-         integers may change, and VARCHAR may get another length",
-    )?;
+/// Plans the copy for a schema change, or returns the reason why a copy cannot make it. `nulled` names the columns that a
+/// foreign key can set to NULL.
+pub fn plan(
+    change: &TableChange,
+    old: &Table,
+    new: &Table,
+    nulled: &[String],
+) -> Result<Alteration, String> {
+    let [old_key, new_key] = identity::choose(change, [old, new], nulled)?;
     let old_name = |name: &str| {
         let mut names = old.columns.iter().map(|it| &it.name);
         names
@@ -57,13 +33,11 @@ pub fn plan(change: &TableChange, old: &Table, new: &Table) -> Result<Alteration
     let mut forward = Flow::new(from.clone(), to.clone(), |name| change.new_name(name));
     let mut back = Flow::new(to, from, old_name);
     back.is_exact = true;
-    let numbered = forward
-        .copied()
-        .iter()
-        .filter(|it| !it.0.is_numbered)
-        .map(|it| &it.1);
-    if let Some(column) = numbered.chain(forward.extra()).find(|it| it.is_numbered) {
-        return Err(format!("it makes {} an AUTO_INCREMENT column", column.name));
+    if let Some(column) = back.extra().first().filter(|_| !back.saves_extra()) {
+        return Err(format!(
+            "table {} keeps no unique key, so the way back would lose the values of column {}; drop that in a statement of its own",
+            old.name, column.name
+        ));
     }
     let mut extra = forward.extra().iter();
     if let Some(column) = extra.find(|it| needs_value(it) && implicit_default(it).is_none()) {
@@ -81,6 +55,17 @@ pub fn plan(change: &TableChange, old: &Table, new: &Table) -> Result<Alteration
         (forward.needs_local_time, back.needs_local_time) = (true, true);
     }
     forward.generated = unaffected_generated(&forward, old, new);
+    let may_change = |name: &&String| {
+        old.column(name).is_some_and(|it| it.is_generated)
+            && forward.generated.iter().all(|it| it.0.name != **name)
+    };
+    let mut key = forward.source_key.columns.iter().map(|it| &it.name);
+    if let Some(name) = key.find(may_change) {
+        return Err(format!(
+            "rows of table {} are found by the generated column {name}, whose values may change; add another unique key first",
+            old.name
+        ));
+    }
     back.generated.clone_from(&forward.generated);
     Ok(Alteration { forward, back })
 }
@@ -141,6 +126,7 @@ mod tests {
             &TableChange::parse(&sql, &LexOptions::default()).unwrap(),
             old,
             new,
+            &[],
         )
     }
 
@@ -174,12 +160,13 @@ mod tests {
             table(&[&format!("name varchar(9) {collation}"), "id int"], keys)
         };
         let change = "CONVERT TO CHARACTER SET utf8mb4";
-        let refused = planned(
+        let by_values = planned(
             change,
             &with("latin1_bin", &["name"]),
             &with("utf8mb4_0900_ai_ci", &["name"]),
         );
-        assert!(refused.unwrap_err().contains("collation"));
+        let key = by_values.unwrap().forward.source_key;
+        assert_eq!((key.names().as_str(), key.indexed), ("`id`", 0));
         let keys = ["name", "id"];
         let found = planned(
             change,
@@ -187,8 +174,6 @@ mod tests {
             &with("utf8mb4_0900_ai_ci", &keys),
         );
         assert_eq!(found.unwrap().forward.source_key.names(), "`id`");
-        let keyless = planned("FORCE", &with("", &[]), &with("", &[]));
-        assert!(keyless.unwrap_err().contains("no primary or unique key"));
     }
 
     #[test]

@@ -1,21 +1,21 @@
 //! Reads the binary log for the keys of changed rows, and for events that invalidate a copy: DDL on its tables, and
 //! writes to it by anybody but the engine.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use vt_planner::sharding::COUNTER_TABLE;
 use vt_proto::gtid::{GtidSet, GtidSource};
 use vt_proto::workflow::Mark;
 use vt_sql::{Kind, ddl::NameCase};
 use vt_wire::Malformed;
-use vt_wire::binlog::rows::{Rows, TableMap, is_xa_prepare};
+use vt_wire::binlog::rows::{Rows, TableMap, is_insert, is_xa_prepare};
 use vt_wire::binlog::stream::{Event, StreamReader};
 
-use super::flow::Flow;
-use super::key::RowKey;
+use super::cascades::graph::Graph;
 use super::logged::Logged;
 use super::places::Places;
 use super::table::Name;
+use super::work::{KeySet, Plan, Readers};
 use crate::error::{Error, Result};
 
 /// The event type of a LOAD DATA that is logged as a statement, and the offset of the type in an event.
@@ -28,15 +28,6 @@ fn logged_as_statement(gtid: &GtidSet) -> Error {
     ))
 }
 
-/// A set of changed row keys, each with its flow's number. If the target has extra columns, a key whose row was deleted
-/// or replaced is also stored under `flow + number of flows`, so that a new row does not inherit them.
-pub trait KeySet: Sized {
-    fn empty(&self) -> Self;
-    fn is_empty(&self) -> bool;
-    fn add(&mut self, flow: usize, key: RowKey) -> Result<()>;
-    fn append(&mut self, other: Self) -> Result<()>;
-}
-
 #[derive(Debug)]
 struct Transaction<K> {
     gtid: GtidSet,
@@ -46,8 +37,8 @@ struct Transaction<K> {
     has_rows: bool,
     /// The copy's target tables that have a table map event in this transaction, by table id.
     targets: BTreeMap<u64, Name>,
-    /// The source tables, by their ids in this transaction, each with its flow.
-    tables: BTreeMap<u64, (usize, TableMap)>,
+    /// The source and parent tables, by their ids in this transaction.
+    tables: BTreeMap<u64, (Readers, TableMap)>,
     /// The XID and the keys of an XA transaction.
     xa: Option<(Vec<u8>, K)>,
 }
@@ -65,19 +56,45 @@ pub struct Changes<K> {
     open: Option<Transaction<K>>,
     reader: StreamReader,
     places: Places,
-    /// The flow of each source table. None for a target. Names are as in [`Name::key`].
-    tables: BTreeMap<Name, Option<usize>>,
+    /// The readers of each source and parent table. None for a target. Names are as in [`Name::key`].
+    tables: BTreeMap<Name, Option<Readers>>,
+    /// The tables that a switch exchanges.
+    exchanged: BTreeSet<Name>,
     case: NameCase,
 }
 
 impl<K: KeySet> Changes<K> {
-    pub fn new(places: &Places, flows: &[Flow], case: NameCase, seen: GtidSet, keys: K) -> Self {
-        let mut tables = BTreeMap::new();
-        for (number, flow) in flows.iter().enumerate() {
-            tables.extend(flow.sources.iter().map(|it| (it.key(case), Some(number))));
-            tables.extend(flow.targets.iter().map(|it| (it.key(case), None)));
+    pub fn new(places: &Places, plan: &Plan, case: NameCase, seen: GtidSet, keys: K) -> Self {
+        let (mut sources, mut exchanged) = (BTreeMap::<_, Readers>::new(), BTreeSet::new());
+        for (number, flow) in plan.flows.iter().enumerate() {
+            for source in &flow.sources {
+                sources
+                    .entry(source.key(case))
+                    .or_default()
+                    .flows
+                    .push(number);
+            }
+            let own = flow.sources.iter().chain(&flow.targets);
+            exchanged.extend(own.filter(|_| flow.link.is_none()).map(|it| it.key(case)));
         }
+        for (number, cascade) in plan.cascades.iter().enumerate() {
+            for parent in &cascade.parents {
+                sources
+                    .entry(parent.key(case))
+                    .or_default()
+                    .cascades
+                    .push(number);
+            }
+        }
+        let targets = plan.flows.iter().flat_map(|it| &it.targets);
+        let mut tables = BTreeMap::from_iter(targets.map(|it| (it.key(case), None)));
+        tables.extend(
+            sources
+                .into_iter()
+                .map(|(name, readers)| (name, Some(readers))),
+        );
         Self {
+            exchanged,
             keys,
             seen,
             switch: None,
@@ -102,7 +119,7 @@ impl<K: KeySet> Changes<K> {
         })
     }
 
-    pub fn take(&mut self, event: &[u8], flows: &[Flow]) -> Result<()> {
+    pub fn take(&mut self, event: &[u8], plan: &Plan) -> Result<()> {
         match self.reader.take(event)? {
             Event::Begin(begin) => {
                 let tag = String::from_utf8_lossy(&begin.id.tag);
@@ -124,9 +141,9 @@ impl<K: KeySet> Changes<K> {
             }
             Event::Table { schema, table } => self.table(schema, table, event)?,
             Event::Statement { schemas, text } => {
-                self.statement(&schemas, &Logged::new(event, text))?
+                self.statement(&schemas, &Logged::new(event, text), plan)?
             }
-            Event::Inside => self.rows(event, flows)?,
+            Event::Inside => self.rows(event, plan)?,
             Event::Format | Event::Heartbeat | Event::Between => {}
         }
         let is_whole = !self.reader.is_inside();
@@ -155,18 +172,18 @@ impl<K: KeySet> Changes<K> {
             &String::from_utf8_lossy(schema),
             &String::from_utf8_lossy(table),
         );
-        let Some(flow) = self.tables.get(&name.key(self.case)) else {
+        let Some(readers) = self.tables.get(&name.key(self.case)) else {
             return Ok(());
         };
         let map = TableMap::parse(event, self.reader.has_checksums())?;
-        match flow {
-            Some(flow) => drop(open.tables.insert(map.id, (*flow, map))),
+        match readers {
+            Some(readers) => drop(open.tables.insert(map.id, (readers.clone(), map))),
             None => drop(open.targets.insert(map.id, name)),
         }
         Ok(())
     }
 
-    fn rows(&mut self, event: &[u8], flows: &[Flow]) -> Result<()> {
+    fn rows(&mut self, event: &[u8], plan: &Plan) -> Result<()> {
         if let (Some(&EXECUTE_LOAD_QUERY), Some(open)) = (event.get(TYPE_OFFSET), &self.open) {
             return Err(logged_as_statement(&open.gtid));
         }
@@ -183,31 +200,22 @@ impl<K: KeySet> Changes<K> {
                 open.gtid
             )));
         }
-        let Some((flow, map)) = open.tables.get(&rows.table_id) else {
+        let Some((readers, map)) = open.tables.get(&rows.table_id) else {
             return Ok(());
         };
         let keys = open.xa.as_mut().map_or(&mut self.keys, |(_, keys)| keys);
-        let (own, is_update, mut before) = (&flows[*flow], rows.is_update, None);
-        rows.each_image(map, |image| {
-            let key = own.source_key.of_image(image, own.utc_offset())?;
-            if !own.extra().is_empty() {
-                let replaced = match before.take() {
-                    Some(before) => (before != key).then_some(before),
-                    None if is_update => {
-                        before = Some(key.clone());
-                        None
-                    }
-                    None => Some(key.clone()),
-                };
-                if let Some(key) = replaced {
-                    keys.add(flows.len() + flow, key)?;
-                }
+        let (is_update, is_new, mut before) = (rows.is_update, is_insert(event), None);
+        rows.each_image(map, |image| match before.take() {
+            None if is_update => {
+                before = Some(image.to_vec());
+                Ok(())
             }
-            keys.add(*flow, key)
+            None if !is_new => plan.note(readers, [Some(image), None], keys),
+            before => plan.note(readers, [before.as_deref(), Some(image)], keys),
         })
     }
 
-    fn statement(&mut self, schemas: &[&[u8]], logged: &Logged<'_>) -> Result<()> {
+    fn statement(&mut self, schemas: &[&[u8]], logged: &Logged<'_>, plan: &Plan) -> Result<()> {
         let text = logged.text;
         let Some(open) = &mut self.open else {
             return Ok(());
@@ -229,7 +237,7 @@ impl<K: KeySet> Changes<K> {
             if self.may_change_rows(schemas, logged) {
                 return Err(logged_as_statement(&gtid));
             }
-            if let Some(table) = self.changed_table(schemas, logged) {
+            if let Some(table) = self.changed_table(schemas, logged, plan) {
                 return Err(Error::TableChanged(format!(
                     "DDL in transaction {gtid} changed table {table}, so its copy no longer matches: cancel or complete the workflow"
                 )));
@@ -253,24 +261,60 @@ impl<K: KeySet> Changes<K> {
     }
 
     /// A table of the workflow that the statement changes. While a keyspace is being sharded, a new table counts too.
-    fn changed_table(&self, schemas: &[&[u8]], logged: &Logged<'_>) -> Option<String> {
+    fn changed_table(&self, schemas: &[&[u8]], logged: &Logged<'_>, plan: &Plan) -> Option<String> {
         let same = |name: &str, written: &str| self.case.may_mean(written, name);
-        let is_ours = |schema: &str, table: &str| {
-            let mut homes = self.places.old_homes.iter().chain(&self.places.new_homes);
-            let mut tables = self.tables.keys();
-            self.places.is_sharding() && table != COUNTER_TABLE && homes.any(|it| same(it, schema))
-                || tables.any(|it| same(&it.schema, schema) && same(&it.table, table))
-        };
-        let found = logged
-            .changed_tables()
-            .into_iter()
-            .find(|(schema, table)| match schema {
-                Some(schema) => is_ours(schema, table),
+        let find = |names: Vec<(Option<String>, String)>, is_ours: &dyn Fn(&str, &str) -> bool| {
+            let is_found = |(schema, name): &(Option<String>, String)| match schema {
+                Some(schema) => is_ours(schema, name),
                 None => schemas
                     .iter()
-                    .any(|it| is_ours(&String::from_utf8_lossy(it), table)),
-            });
-        found.map(|(_, table)| table)
+                    .any(|it| is_ours(&String::from_utf8_lossy(it), name)),
+            };
+            names.into_iter().find(is_found).map(|it| it.1)
+        };
+        let is = |name: &Name, schema: &str, table: &str| {
+            same(&name.schema, schema) && same(&name.table, table)
+        };
+        let is_home = |schema: &str| {
+            let mut homes = self.places.old_homes.iter().chain(&self.places.new_homes);
+            homes.any(|it| same(it, schema))
+        };
+        let is_exchanged = |schema: &str, table: &str| {
+            self.places.is_sharding() && table != COUNTER_TABLE && is_home(schema)
+                || self.exchanged.iter().any(|it| is(it, schema, table))
+        };
+        // Another workflow's switch alters its children, but leaves their columns and keys as they were.
+        let keeps_definition =
+            matches!(Mark::of(logged.text), Some((_, Mark::Internal))) && logged.is_alter();
+        let is_related = |schema: &str, table: &str| {
+            !keeps_definition && plan.related.iter().any(|it| is(it, schema, table))
+        };
+        let trigger = |name: &str| {
+            plan.ties
+                .triggers
+                .iter()
+                .find(|it| NameCase::Insensitive.may_mean(name, &it.name))
+        };
+        let dropped = || {
+            find(logged.dropped_triggers(), &|schema, name| {
+                is_home(schema) && trigger(name).is_some()
+            })
+        };
+        let is_carried = |schema: &str, name: &str| {
+            let mut programs = plan.ties.programs.iter();
+            is_home(schema) && programs.any(|it| NameCase::Insensitive.may_mean(name, &it.name))
+        };
+        // TRUNCATE logs no rows, so nothing would show the orphans that it makes.
+        let is_emptied_parent = |schema: &str, table: &str| {
+            is_home(schema)
+                && logged.redefined_tables().is_empty()
+                && Graph::new(&plan.ties).is_unenforced_parent(|it| same(it, table))
+        };
+        find(logged.changed_tables(), &is_exchanged)
+            .or_else(|| find(logged.changed_tables(), &is_emptied_parent))
+            .or_else(|| find(logged.redefined_tables(), &is_related))
+            .or_else(|| Some(trigger(&dropped()?)?.table.clone()))
+            .or_else(|| find(logged.changed_programs(), &is_carried))
     }
 }
 

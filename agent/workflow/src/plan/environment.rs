@@ -16,7 +16,7 @@ pub struct Environment {
 }
 
 impl Environment {
-    fn has_mode(&self, mode: &str) -> bool {
+    pub fn has_mode(&self, mode: &str) -> bool {
         let modes = self.settings.get("sql_mode").unwrap_or_default();
         modes.split(',').any(|it| it == mode)
     }

@@ -4,13 +4,13 @@
 use vt_planner::ddl::{Proof, TableFacts};
 use vt_planner::sharding::{Column, ColumnKind};
 use vt_proto::keyrange::KeyRange;
-use vt_sql::value::string;
+use vt_sql::{base_table::NOT_A_VIEW, value::string};
 use vt_vschema::{TableVindex, vindex::KeyspaceId};
 
 use super::environment::Environment;
 use super::exact::unrounded;
 use super::key::{Key, RowKey};
-use super::table::{Name, Table, is_integer, joined, quoted, type_name};
+use super::table::{Name, Table, full_type, is_integer, joined, quoted, type_name};
 
 #[derive(Clone, Debug)]
 pub struct Flow {
@@ -24,6 +24,8 @@ pub struct Flow {
     /// Applications have used the target, so its extra columns keep their values when a row is copied again. If false,
     /// they are reset to their defaults, which may depend on the row.
     pub keeps_extra: bool,
+    /// Source and target have the same columns in the same order.
+    pub keeps_columns: bool,
     pub environment: Environment,
     /// The table's name, for messages.
     pub table: String,
@@ -37,10 +39,38 @@ pub struct Flow {
     pub lookups: Vec<Lookup>,
     /// Generated columns that must have the same values in the source and in the target.
     pub generated: Vec<(Column, Column)>,
+    /// The foreign keys that only the target has, and that the source's rows must therefore be checked against.
+    pub new_keys: Vec<NewKey>,
+    /// Set if the target is a link table, which only helps to follow cascades.
+    pub link: Option<LinkTable>,
     /// Pairs of a source column and its target column.
     copied: Vec<(Column, Column)>,
     /// Target columns without a source.
     extra: Vec<Column>,
+}
+
+/// What a flow into a link table has besides. `plan/cascades.rs` says what such a table is for.
+#[derive(Clone, Debug, Default)]
+pub struct LinkTable {
+    /// Its CREATE TABLE, after the name.
+    pub definition: String,
+    /// The positions of its columns in the source. An update of other columns does not concern it.
+    pub positions: Vec<usize>,
+    /// The flow that has the same key, and must copy every row that a cascade may have changed here.
+    pub feeds: Option<usize>,
+}
+
+/// A foreign key that MySQL does not enforce on the source.
+#[derive(Clone, Debug)]
+pub struct NewKey {
+    pub name: String,
+    /// Whether `columns` are of the source. Otherwise that lacks one of them, and the target's are checked.
+    pub is_in_source: bool,
+    pub columns: Vec<String>,
+    pub parent: Name,
+    /// The parent's alias in the query. Under LOCK TABLES it needs a lock of its own.
+    pub alias: String,
+    pub parent_columns: Vec<String>,
 }
 
 /// A vindex over the columns of a table, and the shards that it chooses from.
@@ -172,6 +202,7 @@ impl Flow {
             is_exact: false,
             adds_expressions: false,
             keeps_extra: true,
+            keeps_columns: source.columns == target.columns,
             environment: Environment::default(),
             needs_local_time: target.computes_local_times(),
             table: source.name.clone(),
@@ -182,6 +213,8 @@ impl Flow {
             sharding: None,
             lookups: Vec::new(),
             generated: Vec::new(),
+            new_keys: Vec::new(),
+            link: None,
             extra: target.columns.iter().filter(is_extra).cloned().collect(),
             copied,
         }
@@ -205,6 +238,43 @@ impl Flow {
         &self.extra
     }
 
+    /// Whether the values of extra columns can be kept when a row is copied again. That needs a unique key.
+    pub fn saves_extra(&self) -> bool {
+        !self.extra.is_empty() && (self.source_key.is_unique || self.target_key.is_unique)
+    }
+
+    /// The name of the target's AUTO_INCREMENT column, if the source lacks it.
+    pub fn new_numbers(&self) -> Option<&str> {
+        let numbered = self.extra.iter().find(|it| it.is_numbered);
+        numbered.map(|it| it.name.as_str())
+    }
+
+    /// The query for the key of one row that has no parent. `condition` gives the rows to check, for either key.
+    pub fn orphan(&self, new: &NewKey, condition: impl Fn(&Key) -> String) -> String {
+        let (table, key) = if new.is_in_source {
+            (&self.sources[0], &self.source_key)
+        } else {
+            (&self.targets[0], &self.target_key)
+        };
+        let (parent, alias) = (&new.parent, quoted(&new.alias));
+        let filled = new
+            .columns
+            .iter()
+            .map(|it| format!("{} IS NOT NULL", quoted(it)));
+        let pairs = new.parent_columns.iter().zip(&new.columns);
+        let same =
+            pairs.map(|(its, own)| format!("{alias}.{} = {table}.{}", quoted(its), quoted(own)));
+        // With NOT EXISTS, MySQL might read the whole parent for each range.
+        format!(
+            "SELECT {} FROM {table} {} WHERE {} AND {} AND (SELECT 1 FROM {parent} AS {alias} {NOT_A_VIEW} WHERE {} LIMIT 1) IS NULL LIMIT 1",
+            key.select(),
+            key.hint(),
+            condition(key),
+            joined(filled, " AND "),
+            joined(same, " AND ")
+        )
+    }
+
     /// Whether the copy creates dates from other types or defaults. The environment's date rules then apply, as in
     /// ALTER TABLE. Otherwise zero and invalid dates are allowed, so that existing ones can be copied.
     pub fn makes_dates(&self) -> bool {
@@ -224,6 +294,17 @@ impl Flow {
 
     /// The SQL expression whose value the copy stores in the target column `to`.
     pub fn value(&self, from: &Column, to: &Column) -> String {
+        if to.is_numbered && !from.is_numbered && !self.is_exact {
+            // ALTER TABLE would give such a row a new number, under which the engine could not find it again.
+            let (value, keeps_zero) = (
+                converted(from, to),
+                self.environment.has_mode("NO_AUTO_VALUE_ON_ZERO"),
+            );
+            let is_number = if keeps_zero { "IS NOT NULL" } else { "<> 0" };
+            return format!(
+                "IF({value} {is_number}, {value}, 'NULL or 0, which must get a number first')"
+            );
+        }
         let checked = unrounded(from, to).filter(|_| self.is_exact);
         checked.unwrap_or_else(|| converted(from, to))
     }
@@ -258,7 +339,7 @@ impl Flow {
         condition: &str,
         saved: &Name,
     ) -> Vec<String> {
-        if self.extra.is_empty() || !self.keeps_extra {
+        if !self.saves_extra() || !self.keeps_extra {
             return vec![self.insert(&source.to_string(), target, condition)];
         }
         let keys = self.source_key.columns.iter().enumerate();
@@ -279,7 +360,7 @@ impl Flow {
 
     /// The query for the keys and extra columns of target rows. None: there are no extra columns.
     pub fn save_extra(&self, condition: &str) -> Option<String> {
-        let target = self.targets.first().filter(|_| !self.extra.is_empty())?;
+        let target = self.targets.first().filter(|_| self.saves_extra())?;
         let keys = self.target_key.columns.iter().enumerate();
         let keys = keys.map(|(at, it)| format!("{} AS `vitrail$k{at}`", quoted(&it.name)));
         let values = self.extra.iter().enumerate();
@@ -330,15 +411,5 @@ impl Flow {
 /// A column definition for CREATE TABLE ... SELECT, which would otherwise inherit a DEFAULT that names other columns.
 pub fn without_default(name: &str, column: &Column) -> Option<String> {
     column.default_expression.as_ref()?;
-    let collate = if column.collation.is_empty() {
-        ""
-    } else {
-        " COLLATE "
-    };
-    Some(format!(
-        "{} {}{collate}{} NULL, ",
-        quoted(name),
-        column.definition,
-        column.collation
-    ))
+    Some(format!("{} {} NULL, ", quoted(name), full_type(column)))
 }

@@ -4,6 +4,7 @@ use vt_planner::sharding::{Column, ColumnKind};
 use vt_sql::{base_table::NOT_A_VIEW, value::json_hash};
 
 use super::flow::{Flow, without_default};
+use super::key::Key;
 use super::table::{Name, has_same_type, is_integer, joined, quoted, type_name};
 
 /// The column, in the table of [`Flow::convert`], for the hash of the source values that a row was converted from.
@@ -40,6 +41,29 @@ fn comparable((from, to): &(Column, Column)) -> Option<[String; 2]> {
         .then(|| [from, to].map(as_unicode))
 }
 
+/// Like [`comparable`], for `<=>` within one query. That is much cheaper than a hash.
+fn directly_comparable(pair: &(Column, Column)) -> Option<[String; 2]> {
+    let hashed = comparable(pair)?;
+    let (from, to) = pair;
+    let is_long =
+        |it: &Column| type_name(it).starts_with("long") || type_name(it).starts_with("medium");
+    Some(match from.kind {
+        ColumnKind::Integer { .. }
+        | ColumnKind::Decimal
+        | ColumnKind::Date
+        | ColumnKind::Binary
+        | ColumnKind::FixedBinary(_) => [from, to].map(|it| quoted(&it.name)),
+        ColumnKind::DateTime if type_name(from) == "datetime" => {
+            [from, to].map(|it| quoted(&it.name))
+        }
+        // CAST gives NULL for a value that is longer than `max_allowed_packet`.
+        ColumnKind::Text if from.collation == to.collation && !is_long(from) && !is_long(to) => {
+            [from, to].map(|it| format!("CAST({} AS BINARY)", quoted(&it.name)))
+        }
+        _ => hashed.map(|it| format!("CAST({it} AS BINARY)")),
+    })
+}
+
 /// Expressions for 64 bits of a hash of these values, in the source and in the target.
 fn hashes(pairs: &[[String; 2]]) -> [String; 2] {
     [0, 1].map(|side| {
@@ -69,6 +93,51 @@ impl Flow {
     pub fn row_hashes(&self) -> [String; 2] {
         let pairs = self.compared().chain(&self.generated);
         hashes(&Vec::from_iter(pairs.filter_map(comparable)))
+    }
+
+    /// Queries that compare a range by a join, if source and target are one table each and have a unique key. The first
+    /// counts the source's rows, those that have a copy, and those that equal it. The second lists the others' keys.
+    pub fn joined_comparison(&self, condition: impl Fn(&Key) -> String) -> Option<[String; 2]> {
+        let ([source], [target]) = (&self.sources[..], &self.targets[..]) else {
+            return None;
+        };
+        let pairs = self.compared().chain(&self.generated);
+        let pairs = Vec::from_iter(pairs.filter_map(directly_comparable));
+        let side = |side: usize, table: &Name, key: &Key| {
+            let values = pairs.iter().enumerate();
+            let values = values.map(|(at, it)| format!(", {} AS `vitrail$v{at}`", it[side]));
+            let (names, values) = (key.names(), String::from_iter(values));
+            format!(
+                "(SELECT {names}{values} FROM {table} {} WHERE {})",
+                key.hint(),
+                condition(key)
+            )
+        };
+        let keys = self.source_key.columns.iter().zip(&self.target_key.columns);
+        let same_key =
+            keys.map(|(from, to)| format!("t.{} = s.{}", quoted(&to.name), quoted(&from.name)));
+        let has_copy = format!(
+            "t.{} IS NOT NULL",
+            quoted(&self.target_key.columns.first()?.name)
+        );
+        let same =
+            (0..pairs.len()).map(|at| format!(" AND s.`vitrail$v{at}` <=> t.`vitrail$v{at}`"));
+        let is_equal = format!("{has_copy}{}", String::from_iter(same));
+        let from = format!(
+            "{} AS s LEFT JOIN {} AS t ON {}",
+            side(0, source, &self.source_key),
+            side(1, target, &self.target_key),
+            joined(same_key, " AND ")
+        );
+        (self.source_key.is_unique && self.target_key.is_unique).then(|| {
+            [
+                format!("SELECT COUNT(*), SUM({has_copy}), SUM({is_equal}) FROM {from}"),
+                format!(
+                    "SELECT {} FROM (SELECT s.* FROM {from} WHERE NOT ({is_equal})) AS d",
+                    self.source_key.select()
+                ),
+            ]
+        })
     }
 
     /// The columns whose values the copy converts. The opposite flow returns the same ones in the same order.
@@ -105,7 +174,8 @@ impl Flow {
                 .any(|key| key.name == it.1.name)
         };
         let converted = self.converted_columns().filter(|it| !is_key(it));
-        let pairs = Vec::from_iter(self.copied().iter().filter(is_key).chain(converted));
+        let keys = self.copied().iter().chain(&self.generated).filter(is_key);
+        let pairs = Vec::from_iter(keys.chain(converted));
         let names = joined(pairs.iter().map(|it| quoted(&it.1.name)), ", ");
         let values = joined(pairs.iter().map(|it| self.value(&it.0, &it.1)), ", ");
         let plain = String::from_iter(
@@ -115,7 +185,7 @@ impl Flow {
         );
         let [hash, _] = self.converted_hashes().unwrap_or_default();
         let (source, target) = (&self.sources[0], &self.targets[0]);
-        let index = quoted(&self.source_key.index);
+        let hint = self.source_key.hint();
         [
             format!(
                 "CREATE TEMPORARY TABLE {scratch} ({plain}{SOURCE_HASH} BIGINT UNSIGNED) ENGINE = InnoDB \
@@ -124,7 +194,7 @@ impl Flow {
             // IGNORE, because the copy, not the comparison, reports a value that does not fit.
             format!(
                 "INSERT IGNORE INTO {scratch} ({names}, {SOURCE_HASH}) \
-                 SELECT {values}, {hash} FROM {source} FORCE INDEX ({index}) WHERE {condition}"
+                 SELECT {values}, {hash} FROM {source} {hint} WHERE {condition}"
             ),
         ]
     }
@@ -133,7 +203,7 @@ impl Flow {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::plan::{key::Key, table::tests::table};
+    use crate::plan::table::tests::table;
 
     #[test]
     fn each_column_is_hashed_as_it_is_or_after_its_conversion() {

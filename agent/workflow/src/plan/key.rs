@@ -1,174 +1,21 @@
 //! The key that identifies a table's rows. Its values are kept as SQL literals, which are the same whether they come
 //! from the binary log or from a query.
 
-use chrono::DateTime;
-use vt_planner::sharding::{Column, ColumnKind};
-use vt_sql::value::string;
+mod encoding;
+
+use vt_sql::base_table::NOT_A_VIEW;
 use vt_wire::Malformed;
-use vt_wire::binlog::rows::{Image, digits_length};
+use vt_wire::binlog::rows::Image;
 
-use super::table::{Index, Table, charset, joined, quoted, type_name};
+pub use self::encoding::Encoding;
+use super::table::{Index, Table, joined, quoted};
 
+/// The literal in a [`RowKey`] for a nullable column without a value.
+pub const NULL: &str = "NULL";
 const UNREADABLE: Malformed = Malformed("key value that does not match its column");
 
 /// The literals of one row's key, with a comma between them. No literal contains a comma or a line break.
 pub type RowKey = String;
-
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Encoding {
-    Signed,
-    Unsigned,
-    /// An ENUM, whose values are written as member numbers.
-    Enum,
-    Year,
-    Decimal {
-        precision: usize,
-        scale: usize,
-    },
-    /// The binary log omits the trailing zero bytes of a BINARY, so values are padded to `length`.
-    String {
-        charset: String,
-        length: usize,
-    },
-    Date,
-    /// A DATETIME with this many fractional digits.
-    DateTime(usize),
-    Timestamp(usize),
-}
-
-impl Encoding {
-    /// The encoding of a key column's values. None: the column's type cannot be part of a key.
-    pub fn of(column: &Column) -> Option<Self> {
-        let sizes = column.definition.split(['(', ',', ')']).skip(1);
-        let sizes: Vec<usize> = sizes.map_while(|it| it.parse().ok()).collect();
-        let size = |at: usize| sizes.get(at).copied().unwrap_or(0);
-        let string = |length| Self::String {
-            charset: charset(column).to_owned(),
-            length,
-        };
-        Some(match (column.kind, type_name(column)) {
-            (_, "enum") => Self::Enum,
-            (ColumnKind::Integer { min: 0, .. }, _) => Self::Unsigned,
-            (ColumnKind::Integer { .. }, _) => Self::Signed,
-            (ColumnKind::Year, _) => Self::Year,
-            (ColumnKind::Decimal, _) => Self::Decimal {
-                precision: size(0),
-                scale: size(1),
-            },
-            (ColumnKind::FixedBinary(length), _) => string(length),
-            (_, "char" | "varchar" | "varbinary") => string(0),
-            (ColumnKind::Date, _) => Self::Date,
-            (_, "datetime") => Self::DateTime(size(0)),
-            (_, "timestamp") => Self::Timestamp(size(0)),
-            _ => return None,
-        })
-    }
-
-    /// The expression that reads a column for [`Self::of_result`].
-    pub fn select(&self, column: &str) -> String {
-        match self {
-            // `+ 0` removes the zeros of ZEROFILL, and turns an ENUM into its number.
-            Self::Signed | Self::Unsigned | Self::Enum | Self::Year | Self::Decimal { .. } => {
-                format!("{} + 0", quoted(column))
-            }
-            _ => quoted(column),
-        }
-    }
-
-    /// The literal of a value that a session with `character_set_results = binary` has read.
-    pub fn of_result(&self, value: &[u8]) -> String {
-        let text = String::from_utf8_lossy(value);
-        match self {
-            Self::String { charset, .. } => string(charset, value),
-            Self::Date | Self::DateTime(_) | Self::Timestamp(_) => format!("'{text}'"),
-            _ => text.into_owned(),
-        }
-    }
-
-    /// The SQL literal of a value in a row event, for a session that is `utc_offset` seconds ahead of UTC.
-    fn of_log(&self, value: &[u8], utc_offset: i64) -> Option<String> {
-        let little = || big_endian(value.iter().rev());
-        Some(match self {
-            Self::String { charset, length } => {
-                let mut padded = value.to_vec();
-                padded.resize(value.len().max(*length), 0);
-                string(charset, &padded)
-            }
-            Self::Decimal { precision, scale } => decimal(value, *precision, *scale)?,
-            _ if value.is_empty() || value.len() > 8 => return None,
-            Self::Unsigned | Self::Enum => little().to_string(),
-            Self::Signed => {
-                let unused = 64 - 8 * value.len();
-                ((little() << unused).cast_signed() >> unused).to_string()
-            }
-            Self::Year => match little() {
-                0 => "0".to_owned(),
-                year => (1900 + year).to_string(),
-            },
-            Self::Date => {
-                let date = little();
-                format!("'{:04}-{:02}-{:02}'", date >> 9, date >> 5 & 15, date & 31)
-            }
-            Self::DateTime(digits) => {
-                let (whole, rest) = value.split_at_checked(5)?;
-                let packed = big_endian(whole) & !(1 << 39);
-                let (months, day) = (packed >> 22, packed >> 17 & 31);
-                let (hour, minute, second) = (packed >> 12 & 31, packed >> 6 & 63, packed & 63);
-                format!(
-                    "'{:04}-{:02}-{day:02} {hour:02}:{minute:02}:{second:02}{}'",
-                    months / 13,
-                    months % 13,
-                    fraction(rest, *digits)?
-                )
-            }
-            Self::Timestamp(digits) => {
-                let (whole, rest) = value.split_at_checked(4)?;
-                let time = match big_endian(whole).cast_signed() {
-                    0 => "0000-00-00 00:00:00".to_owned(),
-                    seconds => DateTime::from_timestamp(seconds + utc_offset, 0)?
-                        .naive_utc()
-                        .to_string(),
-                };
-                format!("'{time}{}'", fraction(rest, *digits)?)
-            }
-        })
-    }
-}
-
-fn big_endian<'a>(bytes: impl IntoIterator<Item = &'a u8>) -> u64 {
-    let bytes = bytes.into_iter();
-    bytes.fold(0, |number, byte| number << 8 | u64::from(*byte))
-}
-
-/// Formats fractional seconds from the binary log, where each byte holds two decimal digits.
-fn fraction(bytes: &[u8], digits: usize) -> Option<String> {
-    let stored = format!(".{:01$}", big_endian(bytes), 2 * bytes.len());
-    Some(stored.get(..digits + usize::from(digits > 0))?.to_owned())
-}
-
-/// A DECIMAL is stored in groups of nine digits, counted from its point. A negative one has all bits inverted.
-fn decimal(value: &[u8], precision: usize, scale: usize) -> Option<String> {
-    let is_negative = value.first()? & 0x80 == 0;
-    let mut bytes = Vec::from_iter(value.iter().map(|it| if is_negative { !it } else { *it }));
-    bytes[0] ^= 0x80;
-    let mut rest = &bytes[..];
-    let mut read = |groups: Vec<usize>| -> Option<String> {
-        let group = |digits: usize| {
-            let stored = rest.split_off(..digits_length(digits))?;
-            Some(format!("{:0digits$}", big_endian(stored)))
-        };
-        groups.into_iter().filter(|it| *it > 0).map(group).collect()
-    };
-    let whole = precision.checked_sub(scale)?;
-    let whole = read([vec![whole % 9], vec![9; whole / 9]].concat())?;
-    let fraction = read([vec![9; scale / 9], vec![scale % 9]].concat())?;
-    let (sign, whole) = (
-        if is_negative { "-" } else { "" },
-        whole.trim_start_matches('0'),
-    );
-    let point = if fraction.is_empty() { "" } else { "." };
-    Some(format!("{sign}{whole:0>1}{point}{fraction}"))
-}
 
 /// A list of key columns, whose values the engine handles as SQL literals.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -176,6 +23,12 @@ pub struct Key {
     /// The name of the index that starts with these columns. Empty if none is known.
     pub index: String,
     pub columns: Vec<KeyColumn>,
+    /// How many of the first columns the index has. Only they divide the rows into ranges.
+    pub indexed: usize,
+    /// Whether the index has only a prefix of one of them, and so cannot sort the rows.
+    pub has_prefix: bool,
+    /// Whether a value stands for one row. Otherwise all rows that have it are copied together.
+    pub is_unique: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -183,27 +36,75 @@ pub struct KeyColumn {
     pub name: String,
     pub position: usize,
     pub encoding: Encoding,
+    /// Whether NULL counts as a value. Otherwise a row that has NULL has no key.
+    pub is_nullable: bool,
+}
+
+pub fn has_null(key: &str) -> bool {
+    key.split(',').any(|it| it == NULL)
+}
+
+impl KeyColumn {
+    /// A comparison with a literal, in which NULL is the smallest value, as it is in an index.
+    fn compared(&self, operator: &str, value: &str) -> String {
+        let name = quoted(&self.name);
+        match (operator, value) {
+            (">", NULL) => format!("{name} IS NOT NULL"),
+            ("<", NULL) => "FALSE".to_owned(),
+            (_, NULL) => format!("{name} IS NULL"),
+            ("<" | "<=", _) if self.is_nullable => {
+                format!("({name} {operator} {value} OR {name} IS NULL)")
+            }
+            _ => format!("{name} {operator} {value}"),
+        }
+    }
 }
 
 impl Key {
-    /// Builds the key of these columns. None: a column is missing, or its type cannot be part of a key.
+    /// Builds the key of these columns. None: a column is missing, or its type is unusual for a key.
     pub fn of(table: &Table, index: &str, names: &[String]) -> Option<Self> {
+        let mut key = Self::of_any(table, index, names)?;
+        for column in &mut key.columns {
+            Encoding::of(&table.columns[column.position])?;
+            column.is_nullable = false;
+        }
+        Some(key)
+    }
+
+    /// Like [`Self::of`], for columns of any type that an index can sort, and with NULL as a value.
+    pub fn of_any(table: &Table, index: &str, names: &[String]) -> Option<Self> {
         let column = |name: &String| {
             let position = table.position(name)?;
             let column = &table.columns[position];
             Some(KeyColumn {
                 name: column.name.clone(),
                 position,
-                encoding: Encoding::of(column)?,
+                encoding: Encoding::of_any(column)?,
+                is_nullable: column.is_nullable,
             })
         };
         Some(Self {
             index: index.to_owned(),
             columns: names.iter().map(column).collect::<Option<_>>()?,
+            indexed: names.len(),
+            has_prefix: false,
+            is_unique: true,
         })
     }
 
-    /// The keys that identify a table's rows, the primary key first.
+    /// All keys that identify a table's rows: [`Self::candidates`], and then those with unusual or generated columns.
+    pub fn all_unique(table: &Table) -> impl Iterator<Item = Self> {
+        let is_stored = |name: &String| {
+            let column = table.column(name);
+            column.is_some_and(|it| !it.is_nullable) && !table.virtual_columns.contains(name)
+        };
+        let is_usable = move |it: &&Index| it.is_unique && it.columns.iter().all(is_stored);
+        let usable = table.indexes.iter().filter(is_usable);
+        Self::candidates(table)
+            .chain(usable.filter_map(|it| Self::of_any(table, &it.name, &it.columns)))
+    }
+
+    /// The keys of usual types that identify a table's rows, the primary key first.
     pub fn candidates(table: &Table) -> impl Iterator<Item = Self> {
         let is_stored = |name: &String| {
             let column = table.column(name);
@@ -216,14 +117,35 @@ impl Key {
 
     pub fn missing(table: &str) -> String {
         format!(
-            "table {table} has no primary or unique key whose columns are NOT NULL, whole, and of an integer, DECIMAL, string, \
-             ENUM or date type; add one"
+            "table {table} has no primary or unique key whose columns are NOT NULL and indexed whole; add one"
         )
     }
 
     /// The columns, for ORDER BY or a column list.
     pub fn names(&self) -> String {
         joined(self.columns.iter().map(|it| quoted(&it.name)), ", ")
+    }
+
+    /// The ORDER BY clause for finding the end of a range. Without one, rows still come in the order of the index.
+    pub fn order(&self) -> String {
+        let names = self
+            .columns
+            .iter()
+            .take(self.indexed)
+            .map(|it| quoted(&it.name));
+        if self.has_prefix {
+            String::new()
+        } else {
+            format!("ORDER BY {}", joined(names, ", "))
+        }
+    }
+
+    /// The index hint for reading a range. It also makes the statement fail on a view.
+    pub fn hint(&self) -> String {
+        match self.index.as_str() {
+            "" => NOT_A_VIEW.to_owned(),
+            index => format!("FORCE INDEX ({})", quoted(index)),
+        }
     }
 
     pub fn select(&self) -> String {
@@ -234,33 +156,44 @@ impl Key {
     /// The key in the first fields of a row of [`Self::select`]. None: one is NULL.
     pub fn of_result(&self, row: &[Option<impl AsRef<[u8]>>]) -> Option<RowKey> {
         let pairs = self.columns.iter().zip(row);
-        let literals =
-            pairs.map(|(it, value)| Some(it.encoding.of_result(value.as_ref()?.as_ref())));
+        let literals = pairs.map(|(it, value)| match value {
+            Some(value) => Some(it.encoding.of_result(value.as_ref())),
+            None => it.is_nullable.then(|| NULL.to_owned()),
+        });
         Some(literals.collect::<Option<Vec<_>>>()?.join(","))
     }
 
     pub fn of_image(&self, image: &Image<'_>, utc_offset: i64) -> Result<RowKey, Malformed> {
-        let literal = |it: &KeyColumn| it.encoding.of_log((*image.get(it.position)?)?, utc_offset);
+        let literal = |it: &KeyColumn| match *image.get(it.position)? {
+            Some(value) => it.encoding.of_log(value, utc_offset),
+            None => it.is_nullable.then(|| NULL.to_owned()),
+        };
         let literals: Option<Vec<_>> = self.columns.iter().map(literal).collect();
         Ok(literals.ok_or(UNREADABLE)?.join(","))
     }
 
     pub fn is_among(&self, keys: &[RowKey]) -> String {
-        match self.columns.len() {
-            1 => format!("{} IN ({})", self.names(), keys.join(",")),
-            // Avoid `(a, b) IN (...)`: there MySQL compares a number with an ENUM's text, and finds nothing.
-            _ if self.columns.iter().any(|it| it.encoding == Encoding::Enum) => {
-                let is_key = |key: &RowKey| {
-                    let pairs = self.columns.iter().zip(key.split(','));
-                    joined(
-                        pairs.map(|(it, value)| format!("{} = {value}", quoted(&it.name))),
-                        " AND ",
-                    )
-                };
-                format!("({})", joined(keys.iter().map(is_key), " OR "))
-            }
-            _ => format!("({}) IN (({}))", self.names(), keys.join("),(")),
+        // Avoid `(a, b) IN (...)` with an ENUM: there MySQL compares a number with its text, and finds nothing.
+        let mut encodings = self.columns.iter().map(|it| &it.encoding);
+        let has_enum = self.columns.len() > 1 && encodings.any(|it| *it == Encoding::Enum);
+        let all = keys.iter().map(String::as_str);
+        let (single, listed): (Vec<_>, Vec<_>) = all.partition(|it| has_enum || has_null(it));
+        let list = match self.columns.len() {
+            1 => format!("{} IN ({})", self.names(), listed.join(",")),
+            _ => format!("({}) IN (({}))", self.names(), listed.join("),(")),
+        };
+        if single.is_empty() {
+            return list;
         }
+        let is_key = |key: &&str| {
+            let pairs = self.columns.iter().zip(key.split(','));
+            joined(pairs.map(|(it, value)| it.compared("=", value)), " AND ")
+        };
+        let list = (!listed.is_empty()).then_some(list);
+        format!(
+            "({})",
+            joined(single.iter().map(is_key).chain(list), " OR ")
+        )
     }
 
     /// A condition for the rows with keys after `from`, up to and including `to`.
@@ -277,12 +210,13 @@ impl Key {
 
     /// Compares the key column by column, because MySQL uses no index range for `(a, b) > (1, 2)`.
     fn compared(&self, key: &str, operator: &str, last_operator: &str) -> String {
-        let names = self.columns.iter().map(|it| quoted(&it.name));
-        let pairs = Vec::from_iter(names.zip(key.split(',')));
-        let condition = pairs.iter().rev().fold(None, |rest, (name, value)| {
+        let columns = self.columns.iter().take(self.indexed);
+        let pairs = Vec::from_iter(columns.zip(key.split(',')));
+        let condition = pairs.iter().rev().fold(None, |rest, (column, value)| {
+            let [beyond, same] = [operator, "="].map(|it| column.compared(it, value));
             Some(match rest {
-                None => format!("{name} {last_operator} {value}"),
-                Some(rest) => format!("({name} {operator} {value} OR {name} = {value} AND {rest})"),
+                None => column.compared(last_operator, value),
+                Some(rest) => format!("({beyond} OR {same} AND {rest})"),
             })
         });
         condition.unwrap_or_default()
@@ -348,6 +282,41 @@ mod tests {
             assert_eq!(key.of_image(&[Some(stored)], 0).as_deref(), Ok(literal));
             assert!(key.of_image(&[None], 0).is_err());
         }
+    }
+
+    #[test]
+    fn values_of_unusual_key_types_have_the_same_literal_in_the_log_and_in_a_result() {
+        let cases: [(&str, &[u8], &str); 6] = [
+            ("float", &0.1_f32.to_le_bytes(), "0.10000000149011612"),
+            ("double", &1e300_f64.to_le_bytes(), "1e300"),
+            ("bit(9)", &[1, 2], "258"),
+            ("set('a','b')", &[3], "3"),
+            ("time", &[0x80, 0x10, 0x83], "01:02:03"),
+            ("time(2)", &[0x7F, 0xFF, 0xFE, 0xFF], "-00:00:01.01"),
+        ];
+        for (definition, stored, shown) in cases {
+            let table = table(&[&format!("k {definition}")], &["k"]);
+            let key = Key::all_unique(&table).next().unwrap();
+            let logged = key.of_image(&[Some(stored)], 0).ok();
+            assert_eq!(logged, key.of_result(&[Some(shown)]), "{definition}");
+        }
+    }
+
+    #[test]
+    fn null_is_the_smallest_value_of_a_nullable_key() {
+        let table = table(&["a int null", "b int"], &[]);
+        let key = Key::of_any(&table, "", &["a".to_owned(), "b".to_owned()]).unwrap();
+        let keys = ["NULL,1", "2,3"].map(str::to_owned);
+        assert_eq!(key.of_result(&[None, Some("1")]).as_ref(), Some(&keys[0]));
+        assert_eq!(
+            key.is_among(&keys).replace('`', ""),
+            "(a IS NULL AND b = 1 OR (a, b) IN ((2,3)))"
+        );
+        assert_eq!(
+            key.is_within(Some(&keys[0]), Some(&keys[1]))
+                .replace('`', ""),
+            "(a IS NOT NULL OR a IS NULL AND b > 1) AND ((a < 2 OR a IS NULL) OR a = 2 AND b <= 3)"
+        );
     }
 
     #[test]

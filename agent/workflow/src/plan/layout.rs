@@ -12,7 +12,7 @@ use vt_vschema::{
 
 use super::flow::{Lookup, Sharding};
 use super::key::Key;
-use super::table::{Name, Table, is_integer, joined, quoted};
+use super::table::{Name, Table, full_type, is_integer, joined, quoted};
 
 /// An unsharded keyspace is one shard with an empty vschema.
 #[derive(Debug)]
@@ -260,17 +260,7 @@ impl Layout {
 pub fn lookup_definition(lookup: &Lookup, owner: &Table) -> String {
     let columns = lookup.from.columns.iter().map(|it| {
         let like = &owner.columns[it.position];
-        let collate = if like.collation.is_empty() {
-            ""
-        } else {
-            " COLLATE "
-        };
-        format!(
-            "{} {}{collate}{} NOT NULL",
-            quoted(&it.name),
-            like.definition,
-            like.collation
-        )
+        format!("{} {} NOT NULL", quoted(&it.name), full_type(like))
     });
     let to = quoted(&lookup.to);
     let key = [

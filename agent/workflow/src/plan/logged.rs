@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 
 use vt_sql::cursor::Cursor;
-use vt_sql::ddl::{Words, changed_tables, decode};
+use vt_sql::ddl::{DdlStatement, ObjectKind, ObjectName, Operation, Words, decode};
 use vt_sql::{ClientCharset, Kind, LexOptions, classify};
 use vt_wire::binlog::charset::statement_charset;
 
@@ -44,6 +44,39 @@ impl<'a> Logged<'a> {
 
     /// The tables that this DDL may change, each with its schema if one is named. Compare them by `NameCase::may_mean`.
     pub fn changed_tables(&self) -> Vec<(Option<String>, String)> {
+        self.names(|it| it.changed_tables())
+    }
+
+    /// Like [`Self::changed_tables`], but only those whose definitions may change.
+    pub fn redefined_tables(&self) -> Vec<(Option<String>, String)> {
+        self.names(|it| it.redefined_tables())
+    }
+
+    /// Whether the statement is an ALTER TABLE.
+    pub fn is_alter(&self) -> bool {
+        DdlStatement::parse(self.decoded.as_bytes(), &OPTIONS).operation == Operation::Alter
+    }
+
+    /// The trigger that the statement drops. DROP TRIGGER does not name its table.
+    pub fn dropped_triggers(&self) -> Vec<(Option<String>, String)> {
+        self.names(|it| match (it.operation, it.object) {
+            (Operation::Drop, ObjectKind::Trigger) => it.names.clone(),
+            _ => Vec::new(),
+        })
+    }
+
+    /// The view or routine that the statement creates, alters or drops.
+    pub fn changed_programs(&self) -> Vec<(Option<String>, String)> {
+        self.names(|it| match it.object {
+            ObjectKind::View | ObjectKind::Function | ObjectKind::Procedure => it.names.clone(),
+            _ => Vec::new(),
+        })
+    }
+
+    fn names(
+        &self,
+        read: impl Fn(&DdlStatement<'_>) -> Vec<ObjectName>,
+    ) -> Vec<(Option<String>, String)> {
         // Tries several charsets and modes: MySQL logs its own SQL in UTF-8, and sql_mode may change after PREPARE.
         let texts = [Some(&*self.decoded), str::from_utf8(self.text).ok()];
         let modes = [
@@ -55,10 +88,9 @@ impl<'a> Logged<'a> {
         let mut found = Vec::new();
         for text in texts.into_iter().flatten() {
             for mode in modes {
-                found.extend(changed_tables(
-                    text.as_bytes(),
-                    &OPTIONS.with_sql_mode(mode.as_bytes()),
-                ));
+                let options = OPTIONS.with_sql_mode(mode.as_bytes());
+                let names = read(&DdlStatement::parse(text.as_bytes(), &options));
+                found.extend(names.iter().map(ObjectName::texts));
             }
         }
         found.sort();

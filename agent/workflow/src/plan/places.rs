@@ -75,30 +75,39 @@ impl Places {
         }
     }
 
-    /// The RENAME TABLE that swaps the tables in use with the parked ones. Each schema has its own list of tables.
+    /// The schema of the link tables, which help to follow cascades.
+    pub fn links(&self) -> String {
+        format!("{}$links", self.control())
+    }
+
+    /// The RENAME TABLE that swaps the tables in use with the parked ones. `tables` has a list for each old and each new
+    /// schema. `name_in_use` gives the name that a table has meanwhile where applications use it.
     pub fn switch(
         &self,
         side: Side,
-        old_tables: &[Vec<String>],
-        new_tables: &[Vec<String>],
+        tables: [&[Vec<String>]; 2],
+        name_in_use: impl Fn(&str) -> String,
     ) -> String {
         let after = if side == Side::New {
             Side::Old
         } else {
             Side::New
         };
-        let moves = |from: Vec<String>, to: Vec<String>, tables: &[Vec<String>]| {
-            let schemas = from.iter().zip(&to).zip(tables);
-            let moved = schemas.filter(|((from, to), _)| from != to);
-            let each = moved.flat_map(|((from, to), tables)| {
-                let tables = tables.iter();
-                tables.map(|it| format!("{} TO {}", Name::new(from, it), Name::new(to, it)))
-            });
-            Vec::from_iter(each)
+        let moves = |from: Vec<String>, to: Vec<String>, is_new: bool| {
+            let (leaves, mut each) = (is_new == (side == Side::New), Vec::new());
+            for ((from, to), tables) in from.iter().zip(&to).zip(tables[usize::from(is_new)]) {
+                for table in tables {
+                    let mut names = [table.clone(), name_in_use(table)];
+                    names.rotate_left(usize::from(leaves));
+                    let (from, to) = (Name::new(from, &names[0]), Name::new(to, &names[1]));
+                    each.extend((from != to).then(|| format!("{from} TO {to}")));
+                }
+            }
+            each
         };
         let mut all = [
-            moves(self.old_schemas(side), self.old_schemas(after), old_tables),
-            moves(self.new_schemas(side), self.new_schemas(after), new_tables),
+            moves(self.old_schemas(side), self.old_schemas(after), false),
+            moves(self.new_schemas(side), self.new_schemas(after), true),
         ];
         if side == Side::New {
             all.reverse();
@@ -129,7 +138,7 @@ mod tests {
                 "a.t TO new0.t, b.t TO new1.t, old0.t TO s.t",
             ),
         ] {
-            let sql = places(homes).switch(side, &tables, &tables);
+            let sql = places(homes).switch(side, [&tables, &tables], str::to_owned);
             let short = sql.replace('`', "").replace("vitrail$w1$", "");
             assert_eq!(short, format!("RENAME TABLE {moves}"));
         }

@@ -1,12 +1,14 @@
 //! The flows between a keyspace's old and new layout, and the checks of the new vschema against the tables.
 
-use vt_planner::ddl::{check_entry, unenforced_keys};
+use vt_planner::ddl::{Cascade, Definition, TableFacts, check_entry, unenforced_keys};
 use vt_planner::sharding::{Keys, UniqueKey};
+use vt_sql::LexOptions;
 
 use super::flow::Flow;
 use super::key::Key;
 use super::layout::{Layout, Placement, facts};
 use super::table::Table;
+use super::ties::{Rule, Ties};
 
 #[derive(Debug)]
 pub struct Layouts {
@@ -16,9 +18,9 @@ pub struct Layouts {
 
 fn flow(table: &Table, mut from: Placement, to: Placement) -> Result<Flow, String> {
     let mut flow = Flow::unchanged(table);
-    if flow.source_key.columns.is_empty() {
-        return Err(Key::missing(&table.name));
-    }
+    let key = Key::all_unique(table).next();
+    flow.source_key = key.ok_or_else(|| Key::missing(&table.name))?;
+    flow.target_key = flow.source_key.clone();
     if from.sharding.is_none() {
         // All copies of a reference table are equal, so one is enough as the source.
         from.tables.truncate(1);
@@ -55,6 +57,65 @@ impl Layouts {
             flow(table, old.clone(), new.clone())?,
             flow(table, new, old)?,
         ])
+    }
+
+    /// Fails if one of the table's foreign keys or triggers would move a row to another shard, or bypass a lookup.
+    pub fn check_ties(&self, table: &Table, ties: &Ties) -> Result<(), String> {
+        let triggers = ties.triggers.iter().filter(|it| it.table == table.name);
+        let own = ties.keys[0]
+            .iter()
+            .filter(|it| it.table == table.name && it.cascades());
+        let cascades = own.map(|it| Cascade {
+            columns: it.columns.iter().map(|it| it.to_lowercase()).collect(),
+            parent: it.parent.clone().into_bytes(),
+            deletes_rows: it.on_delete == Rule::Cascade,
+            copies_updates: it.on_update == Rule::Cascade,
+            sets_null: it.sets_null(),
+        });
+        let facts = TableFacts {
+            cascades: cascades.collect(),
+            triggers: triggers.map(|it| it.body.clone()).collect(),
+            ..facts(table)
+        };
+        check_entry(&self.new.vschema, &facts, None, self.new.entry(&table.name)).map(drop)
+    }
+
+    /// The statement that creates a view, function or trigger of the first old shard in `schema`. Fails if a sharded
+    /// keyspace cannot have that object.
+    pub fn in_shard(
+        &self,
+        statement: &[u8],
+        options: &LexOptions,
+        schema: &str,
+    ) -> Result<Vec<u8>, String> {
+        let read = Definition::read(statement, options, &self.old.schemas[0], &self.new.vschema);
+        Ok(read.map_err(|it| it.to_string())?.text(schema))
+    }
+
+    /// A problem for each view, routine and trigger that the shards cannot have.
+    pub fn program_problems(&self, ties: &Ties) -> Vec<String> {
+        let (old, new) = (&self.old.schemas[0], &self.new.schemas[0]);
+        let programs = ties.programs.iter().filter_map(|it| {
+            let problem = self
+                .in_shard(&it.statement, &it.variables.lex(), new)
+                .err()?;
+            Some((it.kind.as_str(), &it.name, problem))
+        });
+        let triggers = ties.triggers.iter().filter_map(|it| {
+            let head = format!("CREATE TRIGGER t {} ON t FOR EACH ROW ", it.event);
+            let statement = [head.as_bytes(), &it.body].concat();
+            let problem = match self.in_shard(&statement, &it.variables.lex(), new) {
+                Ok(same) if same == statement => return None,
+                Ok(_) => format!("it names the schema {old}"),
+                Err(problem) => problem,
+            };
+            Some(("trigger", &it.name, problem))
+        });
+        let all = programs.chain(triggers);
+        let each = all.map(|(kind, name, why)| {
+            format!("{kind} {name} cannot be copied to the shards; drop it. The reason: {why}")
+        });
+        each.chain(ties.problem()).collect()
     }
 
     /// A warning for each unique key that shards cannot enforce.

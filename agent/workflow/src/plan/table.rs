@@ -56,6 +56,8 @@ pub struct Index {
     pub is_unique: bool,
     /// The column names in lower case. A column prefix or an expression has an empty name.
     pub columns: Vec<String>,
+    /// Like `columns`, but with the names of columns of which a prefix is indexed.
+    pub parts: Vec<String>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -67,6 +69,8 @@ pub struct Table {
     pub indexes: Vec<Index>,
     /// The expressions of generated columns and functional indexes, as the server shows them.
     pub expressions: Vec<String>,
+    /// The lower-case names of the generated columns that are not stored.
+    pub virtual_columns: Vec<String>,
 }
 
 impl Table {
@@ -126,6 +130,22 @@ pub fn has_same_type(one: &Column, other: &Column) -> bool {
     (&one.definition, &one.collation) == (&other.definition, &other.collation)
 }
 
+/// Whether the type change preserves which values are equal. If not, copying one row could delete another.
+pub fn keeps_identity(old: &Column, new: &Column) -> bool {
+    let is_variable = |it| ["varchar", "varbinary"].contains(&type_name(it));
+    has_same_type(old, new)
+        || is_integer(old) && is_integer(new)
+        || is_variable(old) && is_variable(new) && old.collation == new.collation
+}
+
+/// The column's type and collation, as in CREATE TABLE.
+pub fn full_type(column: &Column) -> String {
+    match column.collation.as_str() {
+        "" => column.definition.clone(),
+        collation => format!("{} COLLATE {collation}", column.definition),
+    }
+}
+
 #[cfg(test)]
 pub mod tests {
     use super::*;
@@ -146,12 +166,13 @@ pub mod tests {
             name: if number == 0 { "PRIMARY" } else { columns }.to_owned(),
             is_unique: true,
             columns: columns.split(' ').map(str::to_owned).collect(),
+            parts: columns.split(' ').map(str::to_owned).collect(),
         };
         Table {
             name: "t".to_owned(),
             columns: columns.iter().map(column).collect(),
             indexes: unique.iter().enumerate().map(index).collect(),
-            expressions: Vec::new(),
+            ..Table::default()
         }
     }
 }

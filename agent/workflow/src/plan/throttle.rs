@@ -16,6 +16,8 @@ const WORK_WINDOW: Duration = Duration::from_secs(1);
 /// The copy pauses this long every `WINDOWS_PER_REST` windows, to measure applications without it.
 const REST_WINDOW: Duration = Duration::from_millis(300);
 const WINDOWS_PER_REST: u32 = 5;
+/// Replicas apply with this many threads, so more workers would only make them lag.
+const WORKERS_MAX: usize = 16;
 
 /// The count and total duration of application statements since the server started.
 #[derive(Clone, Copy, Debug, Default)]
@@ -77,6 +79,16 @@ impl Throttle {
         self.is_resting = mean.is_some() && self.windows >= WINDOWS_PER_REST;
     }
 
+    /// How many ranges to work on at once, on a server with this many cores.
+    pub fn workers(&self, pace: Pace, cores: usize) -> usize {
+        match pace {
+            // Even on one core, one worker runs while another waits for its commit.
+            Pace::Fast => cores.clamp(2, WORKERS_MAX),
+            _ if self.share < 100 => 1,
+            _ => (cores / 4).clamp(1, WORKERS_MAX),
+        }
+    }
+
     pub fn worked(&mut self, now: Duration, took: Duration) {
         self.next_chunk = now + took * (100 - self.share) / self.share;
     }
@@ -136,12 +148,17 @@ mod tests {
         assert_eq!(share_after(&mut throttle, 9_000, 5, 20), 100);
         assert_eq!(share_after(&mut throttle, 115, 500, 20), 100);
         assert_eq!(share_after(&mut throttle, 200, 500, 20), SHARE_MIN);
+        assert_eq!(
+            [Pace::Normal, Pace::Fast].map(|it| throttle.workers(it, 32)),
+            [1, 16]
+        );
         let second = Duration::from_secs(1);
         throttle.worked(second, second);
         assert!(!throttle.permit(9 * second, Pace::Normal, 0).0);
         assert!(throttle.permit(9 * second, Pace::Fast, 0).0);
         assert!(!throttle.permit(99 * second, Pace::Fast, 500).0);
         assert_eq!(share_after(&mut throttle, 100, 500, 20), 100);
+        assert_eq!([2, 32].map(|it| throttle.workers(Pace::Normal, it)), [1, 8]);
     }
 
     #[test]

@@ -5,11 +5,11 @@ use vt_proto::{
     ids::KeyspaceName,
     topology::SchemaChangeStatus,
     wire::WorkflowAction as Action,
-    workflow::{Kind, Pace, Phase, Workflow},
+    workflow::{AlterTable, Kind, Pace, Phase, Workflow},
 };
 use vt_sql::{
     LexOptions,
-    ddl::{NameCase, changed_tables},
+    ddl::{DdlStatement, NameCase, ObjectName},
 };
 
 use super::{command, known_keyspace, missing, refuse, whole};
@@ -22,11 +22,13 @@ use crate::{
         state::State,
     },
     schema::unproven,
-    workflow::{self, Situation, kinds},
+    workflow::{self, Situation, kinds, kinds::altered_tables},
 };
 
 /// The most workflows at once. Each takes a process, two connections and a binary log reader on its primaries.
 const RUNNING_MAX: usize = 16;
+/// The most schema changes that have switched and can still be reverted. A further one completes the oldest.
+const REVERTIBLE_MAX: usize = 32;
 const LABEL_LENGTH_MAX: usize = 64;
 
 /// An operator's request about a workflow.
@@ -67,13 +69,41 @@ pub(super) fn switch_of(state: &State, workflow: &Workflow) -> Command {
     Command::new(String::new(), changes, Vec::new())
 }
 
+/// Whether the workflow is a schema change that is done, and only keeps its way back open.
+fn has_altered(workflow: &Workflow) -> bool {
+    workflow.table().is_some() && workflow.switched && workflow.phase != Phase::Switching
+}
+
+/// Whether one of two workflows of a keyspace changes a table that the other depends on.
+fn overlaps(one: &Workflow, other: &Workflow) -> bool {
+    let (Some(one), Some(other)) = (one.as_alter(), other.as_alter()) else {
+        return true;
+    };
+    let disturbs = |one: &AlterTable, other: &AlterTable| {
+        let needed = [altered_tables(other), other.related_tables.clone()].concat();
+        altered_tables(one).iter().any(|it| needed.contains(it))
+    };
+    disturbs(one, other) || disturbs(other, one)
+}
+
+/// The schema changes whose way back a new workflow ends: those of the same table, and the oldest if there are too many.
+fn superseded<'a>(state: &'a State, new: &Workflow) -> Vec<&'a Workflow> {
+    let all = state.workflows.values().map(|it| &it.value);
+    let open = all.filter(|it| has_altered(it) && it.phase == Phase::Running);
+    let (mut ended, mut others): (Vec<_>, Vec<_>) =
+        open.partition(|it| it.keyspace == new.keyspace && it.table() == new.table());
+    others.retain(|it| !it.switch_wanted && !it.is_unverified());
+    others.truncate((others.len() + 1).saturating_sub(REVERTIBLE_MAX));
+    ended.extend(others.into_iter().filter(|_| new.table().is_some()));
+    ended
+}
+
 /// Refuses a workflow that must not run now.
 pub fn check_start(state: &State, health: &Health, new: &Workflow) -> Result<(), Refusal> {
     let keyspace = &new.keyspace;
-    let is_in_the_way = |it: &&Workflow| match (it.table(), new.table()) {
-        // A change of the same table that has already switched is no conflict: the new change completes it.
-        (Some(one), Some(other)) => one == other && !(it.switched && it.phase != Phase::Switching),
-        _ => true,
+    let is_in_the_way = |it: &&Workflow| {
+        // A change that has already switched is no conflict: the new change completes it.
+        overlaps(it, new) && !(new.table().is_some() && has_altered(it))
     };
     let keyspaces = Vec::from_iter(state.keyspaces.keys().filter(|it| new.involves(it)));
     let mut others = keyspaces
@@ -84,7 +114,8 @@ pub fn check_start(state: &State, health: &Health, new: &Workflow) -> Result<(),
     }
     check_label(state, &new.label)?;
     let all = state.workflows.values();
-    if all.filter(|it| !it.value.is_finished()).count() >= RUNNING_MAX {
+    let running = all.filter(|it| !it.value.is_finished() && !has_altered(&it.value));
+    if running.count() >= RUNNING_MAX {
         return refuse(format!(
             "{RUNNING_MAX} workflows are running: complete or cancel one first; see `vtctl workflow list`"
         ));
@@ -152,23 +183,20 @@ pub fn start(
     };
     let (new, closed) = kinds::of(&new.kind).begin(situation)?;
     let event = workflow::event(&new, now, EventKind::WorkflowStarted, "was started");
-    let is_superseded = |it: &&Workflow| it.table() == new.table() && it.phase == Phase::Running;
-    let superseded = workflow::unfinished(state, &new.keyspace)
-        .filter(is_superseded)
-        .map(|it| {
-            let completed = Workflow {
-                phase: Phase::Cleaning,
-                force: false,
-                order: it.order + 1,
-                ..it.clone()
-            };
-            Change::put(
-                state.revision_of(&RecordKey::Workflow(it.id)),
-                RecordValue::Workflow(completed),
-            )
-        });
-    let mut changes = Vec::from_iter(superseded);
+    let (mut changes, ended) = (Vec::new(), superseded(state, &new));
+    for it in ended {
+        let completed = Workflow {
+            phase: Phase::Cleaning,
+            force: false,
+            order: it.order + 1,
+            ..it.clone()
+        };
+        // The desired states of its primaries get a new version only if one of their shards is written too.
+        changes.extend(workflow::changes(state, completed));
+    }
     changes.extend(workflow::changes(state, new));
+    changes.sort_by(|one, other| one.key.cmp(&other.key));
+    changes.dedup_by(|one, other| one.key == other.key);
     if let Some(closed) = closed.map(RecordValue::ReplicaSet) {
         let key = closed.key();
         changes.retain(|it| it.key != key);
@@ -345,14 +373,17 @@ pub(super) fn check_ddl(
     statements: &[String],
 ) -> Result<(), Refusal> {
     for route in workflow::routes(state, keyspace) {
-        let changed = statements
-            .iter()
-            .map(|it| changed_tables(it.as_bytes(), &LexOptions::default()));
-        if route.table.is_empty()
-            || changed
-                .flatten()
-                .any(|(_, table)| NameCase::Insensitive.same(&table, &route.table))
-        {
+        let is_hit = |sql: &String| {
+            let ddl = DdlStatement::parse(sql.as_bytes(), &LexOptions::default());
+            let is_among = |names: &[ObjectName], tables: &[String]| {
+                let same =
+                    |name: &str| tables.iter().any(|it| NameCase::Insensitive.same(it, name));
+                names.iter().any(|it| same(&it.name.text()))
+            };
+            is_among(&ddl.changed_tables(), std::slice::from_ref(&route.table))
+                || is_among(&ddl.redefined_tables(), &route.related_tables)
+        };
+        if route.table.is_empty() || statements.iter().any(is_hit) {
             return Err(busy(&route.name));
         }
     }

@@ -54,6 +54,9 @@ pub(crate) fn format_of(command: &Command) -> u32 {
                 format::WORKFLOWS
             }
             Some(RecordValue::User(user)) if user.has_table_grants() => format::TABLE_RIGHTS,
+            Some(RecordValue::Workflow(it)) if it.as_alter().is_some_and(|it| it.has_ties()) => {
+                format::TIED_TABLES
+            }
             _ if has_wide_name(change) => format::WIDE_NAMES,
             Some(RecordValue::ReplicaSet(set)) => of_replica_set(set),
             Some(RecordValue::User(user)) if user.is_streamer() => format::STREAMS,

@@ -49,6 +49,8 @@ pub const REVOCATIONS: u32 = 6;
 pub const LARGE_COMMANDS: u32 = REVOCATIONS;
 /// The log format that introduced rights on single tables. Adopted with the first such grant.
 pub const TABLE_RIGHTS: u32 = REVOCATIONS;
+/// The log format that introduced online changes of tables with foreign keys or triggers. Adopted with the first one.
+pub const TIED_TABLES: u32 = REVOCATIONS;
 /// The newest log format that coordinators adopt automatically. Their records list no higher one until it is in use.
 pub const UNASKED: u32 = REFUSALS;
 /// The newest format that this member understands.

@@ -34,10 +34,11 @@ fn state() -> State {
     let created = intent::create_keyspace(stage.core.state(), &ids, None, "2", stage.now);
     stage.submit(created.unwrap()).unwrap();
     let mut state = stage.core.state().clone();
-    let altering = Kind::AlterTable {
+    let altering = Kind::AlterTable(vt_proto::workflow::AlterTable {
         table: "t".to_owned(),
         statement: String::new(),
-    };
+        ..Default::default()
+    });
     for (id, kind) in [(1, altering), (2, Kind::ShardKeyspace(Sharding::default()))] {
         state.put(
             Revision(1),

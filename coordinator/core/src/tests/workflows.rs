@@ -40,10 +40,11 @@ fn sharding() -> Kind {
 }
 
 fn altering() -> Kind {
-    Kind::AlterTable {
+    Kind::AlterTable(vt_proto::workflow::AlterTable {
         table: String::new(),
         statement: "ALTER TABLE t FORCE".to_owned(),
-    }
+        ..Default::default()
+    })
 }
 
 impl Stage {

@@ -6,6 +6,8 @@ mod move_tables;
 mod shard_keyspace;
 mod split_shards;
 
+pub use alter_table::altered_tables;
+
 use vt_proto::{
     ids::KeyspaceName,
     moves::Method,
@@ -24,7 +26,7 @@ use crate::{
 
 pub(crate) fn of(kind: &Kind) -> Box<dyn WorkflowKind + '_> {
     match kind {
-        Kind::AlterTable { statement, .. } => Box::new(alter_table::AlterTable(statement)),
+        Kind::AlterTable(it) => Box::new(alter_table::AlterTable(it)),
         Kind::ShardKeyspace(it) => Box::new(shard_keyspace::ShardKeyspace(it)),
         Kind::SplitShards(it) => Box::new(split_shards::SplitShards(it)),
         Kind::MoveShards(it) => Box::new(move_shards::MoveShards(it)),
@@ -94,7 +96,16 @@ pub fn judge(state: &State, health: &Health, new: &Workflow, both: [Checked; 2])
     checked.problems.extend_from_slice(&target.problems);
     of(&new.kind).judge(state, health, &new.keyspace, &mut checked, &target);
     if let (Some(moved), Method::Copy) = (new.as_move(), checked.move_method()) {
-        checked.problems.append(&mut checked.copy_problems);
+        // The release that added keyspace accounts also copies views and stored programs. Any tablet may become primary.
+        let mut reports = state
+            .tablets_of(&moved.to)
+            .map(|it| health.get(&it.value.alias));
+        let copies_programs =
+            reports.all(|it| it.is_some_and(|it| it.report.has_keyspace_accounts));
+        let problems = std::mem::take(&mut checked.copy_problems);
+        checked
+            .problems
+            .extend(problems.into_iter().filter(|_| !copies_programs));
         let problem = lacks_room(state, health, &moved.to, checked.bytes);
         checked.problems.extend(problem);
     }

@@ -45,7 +45,7 @@ pub fn page(view: &View<'_>) -> Page {
             td { (shown.name) }
             td { (link("keyspace", &workflow.keyspace)) }
             td { @match &workflow.kind {
-                Kind::AlterTable { statement: text, .. } => (statement(&view.sql(text))),
+                Kind::AlterTable(alter) => (statement(&view.sql(&alter.text()))),
                 other => (other),
             } }
             td { (time(workflow.created_ms)) }

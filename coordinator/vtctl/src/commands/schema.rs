@@ -15,7 +15,11 @@ use vt_proto::{
         StartWorkflowRequest, start_workflow_request,
     },
 };
-use vt_sql::{LexOptions, check_change, classify, ddl::AlterSettings, with_innodb};
+use vt_sql::{
+    LexOptions, check_change, classify,
+    ddl::{ALGORITHM_REFUSALS, AlterSettings},
+    with_innodb,
+};
 
 use super::workflow;
 use crate::{
@@ -67,6 +71,9 @@ pub struct Arguments {
     /// Only show how each statement would run
     #[arg(long)]
     dry_run: bool,
+    /// With --dry-run: show what would happen if each altered table had this many rows
+    #[arg(long, value_name = "COUNT", requires = "dry_run")]
+    rows: Option<u64>,
     /// Copy the table of a single ALTER TABLE, whatever its size, and leave the switch to `vtctl workflow switch`
     #[arg(long, conflicts_with_all = ["strategy", "dry_run"])]
     postpone: bool,
@@ -109,9 +116,8 @@ pub async fn run(Command::Apply(arguments): Command, global: &Global) -> anyhow:
     if arguments.dry_run {
         let mut plans = Vec::new();
         for (at, statement) in statements.iter().enumerate() {
-            plans.push(
-                method::plan(global, &arguments.keyspace, &statements[..at], statement).await?,
-            );
+            let (keyspace, before) = (&arguments.keyspace, &statements[..at]);
+            plans.push(method::plan(global, keyspace, before, statement, arguments.rows).await?);
         }
         return output::print(global.output, &plans, |it| method::table(it));
     }
@@ -202,7 +208,7 @@ impl Run<'_> {
                 continue;
             }
             let before = &statements[..at];
-            let mut plan = method::plan(self.global, keyspace, before, statement).await?;
+            let mut plan = method::plan(self.global, keyspace, before, statement, None).await?;
             if *no_wait && !is_online {
                 plan.warn_without_waiting();
                 self.waiting.push(statement.clone());
@@ -213,21 +219,40 @@ impl Run<'_> {
                 if !self.submit().await? {
                     return Ok(());
                 }
-                plan = method::plan(self.global, keyspace, before, statement).await?;
+                plan = method::plan(self.global, keyspace, before, statement, None).await?;
             }
             plan.check_blocking(*strategy == Strategy::Online)?;
-            match plan.method {
-                Method::Online => {
-                    self.copy(&plan.for_workflow).await?;
-                    self.settings = self.waiting.len();
-                }
-                _ => self.waiting.push(plan.statement_for_mysql()),
+            if !self.one(&plan).await? {
+                return Ok(());
             }
         }
         if self.waiting.len() > self.settings {
             self.submit().await?;
         }
         Ok(())
+    }
+
+    /// Runs a statement by its method, or collects it for the next schema change. Returns false if it failed.
+    async fn one(&mut self, plan: &method::Plan) -> anyhow::Result<bool> {
+        if plan.method != Method::Online {
+            self.waiting.push(plan.statement_for_mysql());
+            let is_of_metadata = matches!(plan.method, Method::Instant | Method::Inplace);
+            if !is_of_metadata || self.arguments.no_wait || self.submit().await? {
+                return Ok(true);
+            }
+            let is_of_algorithm = |error: &mut String| {
+                let mut codes = ALGORITHM_REFUSALS.iter();
+                codes.any(|it| error.contains(&format!(": error {it}: ")))
+            };
+            let Some(error) = self.change.error.take_if(is_of_algorithm) else {
+                return Ok(false);
+            };
+            output::note(&format!("MySQL cannot change only the metadata: {error}"));
+            self.change.status = "done";
+        }
+        self.copy(&plan.for_workflow).await?;
+        self.settings = self.waiting.len();
+        Ok(true)
     }
 
     /// Submits the collected statements as one schema change. Returns false if the change failed.
@@ -266,10 +291,9 @@ impl Run<'_> {
         let request = StartWorkflowRequest {
             label: String::new(),
             keyspace: keyspace.clone(),
-            kind: Some(start_workflow_request::Kind::AlterTable(AlterTable {
-                table: String::new(),
-                statement: statement.to_owned(),
-            })),
+            kind: Some(start_workflow_request::Kind::AlterTable(AlterTable::of(
+                statement,
+            ))),
             switch_wanted: !postpone,
             dry_run: false,
             request_id: request_id(),

@@ -99,7 +99,7 @@ impl From<wire::Workflow> for Record {
                 });
                 (None, None)
             }
-            Some(Kind::AlterTable(change)) => (Some(change.statement), None),
+            Some(Kind::AlterTable(change)) => (Some(change.text()), None),
             Some(Kind::ShardKeyspace(it)) if it.is_split => {
                 split = Some([it.shards_before, it.ranges]);
                 (None, None)

@@ -79,10 +79,9 @@ fn requested(scenario: Scenario) -> Kind {
         spec_json: r#"{"sharded":true}"#.to_owned(),
     };
     let kind = match scenario {
-        Scenario::Alter | Scenario::AlterOnTwoSets => AlterTable(wire::AlterTable {
-            table: String::new(),
-            statement: "ALTER TABLE t FORCE".to_owned(),
-        }),
+        Scenario::Alter | Scenario::AlterOnTwoSets => {
+            AlterTable(wire::AlterTable::of("ALTER TABLE t FORCE"))
+        }
         Scenario::Sharding => ShardKeyspace(sharding(2, vec![sharded])),
         Scenario::Resharding => ShardKeyspace(sharding(3, Vec::new())),
         Scenario::Split => ShardKeyspace(split(2)),

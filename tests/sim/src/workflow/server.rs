@@ -160,7 +160,9 @@ impl Server {
     pub fn rename(&mut self) {
         let tables = |homes: &[String]| vec![vec![TABLE.to_owned()]; homes.len()];
         let (old, new) = (&self.places.old_homes, &self.places.new_homes);
-        let sql = self.places.switch(self.side(), &tables(old), &tables(new));
+        let sql = self
+            .places
+            .switch(self.side(), [&tables(old), &tables(new)], str::to_owned);
         let schemas = Vec::from_iter(sql.split('`').skip(1).step_by(4));
         for pair in schemas.chunks(2) {
             let table = self.schemas.get_mut(pair[0]).and_then(Option::take);

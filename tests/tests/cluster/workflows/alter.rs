@@ -34,10 +34,7 @@ pub async fn methods_are_chosen(shop: &Shop<'_>) -> anyhow::Result<()> {
         ("DROP INDEX n ON item", "inplace"),
         ("CREATE INDEX by_note ON item (note)", "online"),
         ("ALTER TABLE item MODIFY owner BIGINT NOT NULL", "online"),
-        (
-            "ALTER TABLE item ADD FOREIGN KEY (id) REFERENCES ledger (id)",
-            "blocking",
-        ),
+        ("ALTER TABLE item FORCE, RENAME TO other", "blocking"),
         ("ALTER TABLE item MODIFY nothing INT", "blocking"),
         ("ALTER TABLE keyed MODIFY n BIGINT", "direct"),
         ("CREATE TABLE other (id INT)", "direct"),
@@ -49,7 +46,7 @@ pub async fn methods_are_chosen(shop: &Shop<'_>) -> anyhow::Result<()> {
     }
     fails(
         apply(shop, "--strategy online", cases[4].0).await,
-        &["cannot run online", "foreign key"],
+        &["cannot run online", "renames"],
     )?;
     ensure!(definition(shop).await? == before);
     shop.has_schemas(1).await

@@ -114,7 +114,7 @@ pub async fn keys_are_suggested(shop: &Shop<'_>) -> anyhow::Result<()> {
 pub async fn problems_are_listed(shop: &Shop<'_>) -> anyhow::Result<()> {
     let mut session = shop.session().await?;
     let create = "CREATE TABLE keyless (a INT); CREATE TABLE holey (id INT PRIMARY KEY, a INT); INSERT INTO holey VALUES (5, NULL); \
-        CREATE TABLE child (id INT PRIMARY KEY, item BIGINT, FOREIGN KEY (item) REFERENCES item (id)); CREATE VIEW few AS SELECT 1";
+        CREATE TABLE child (id INT PRIMARY KEY, item BIGINT, FOREIGN KEY (item) REFERENCES item (id)); CREATE PROCEDURE few() DO 1";
     session.query_drop(create).await?;
     let mut vschema = vschema();
     vschema["tables"]["holey"] = json!({"column_vindexes": [by("a", "hash")]});
@@ -122,11 +122,11 @@ pub async fn problems_are_listed(shop: &Shop<'_>) -> anyhow::Result<()> {
         "table keyless has no primary",
         "table holey, row id = 5",
         "foreign key from child to item",
-        "view few",
+        "procedure few",
     ];
     fails(shard(shop, &vschema, "").await, &problems)?;
     session
-        .query_drop("DROP VIEW few; DROP TABLE keyless, child; UPDATE holey SET a = 1")
+        .query_drop("DROP PROCEDURE few; DROP TABLE keyless, child; UPDATE holey SET a = 1")
         .await?;
     shard(shop, &vschema, "--dry-run").await?;
     shop.has_schemas(1).await?;

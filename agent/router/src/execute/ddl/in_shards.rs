@@ -30,8 +30,10 @@ impl DdlRun<'_, '_> {
         let (mut affected_rows, mut left) = (0, &order[..]);
         while let Some(&first) = left.first() {
             let together = match defined {
-                Some(_) => left.iter().take_while(|it| **it != 0).count().max(1),
-                None => 1,
+                Some(_) if ddl.patience.is_none() => {
+                    left.iter().take_while(|it| **it != 0).count().max(1)
+                }
+                _ => 1,
             };
             let mut failed = None;
             for outcome in self.run_in(&left[..together]).await? {
@@ -96,7 +98,11 @@ impl DdlRun<'_, '_> {
         {
             let mut outcomes = Vec::new();
             for shard in shards {
-                outcomes.push(executor.ask(&ddl.statements[*shard]).await);
+                let statement = &ddl.statements[*shard];
+                outcomes.push(match ddl.patience {
+                    Some(patience) => patience.ask(executor, statement).await,
+                    None => executor.ask(statement).await,
+                });
                 if outcomes.last().is_some_and(has_failed) {
                     break;
                 }

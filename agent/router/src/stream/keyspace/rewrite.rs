@@ -268,6 +268,20 @@ RouterError::Stream(format!(
                 let is_granted = self.granted.has_statement(statement.as_bytes());
                 return Ok(is_granted.then(|| statement_event(event, name, &statement, sums)));
             }
+            Some(Mark::AlterShards {
+                schema,
+                statement,
+                keeps_columns,
+            }) => {
+                let is_first = self.is_first_shard(schema.as_bytes());
+                // Replica sets switch one by one, so rows of both definitions could follow each other.
+                if is_first.is_some() && self.recent.is_some() && !keeps_columns {
+                    return Err(switched(self.open.gtid.as_ref()).into());
+                }
+                let is_sent =
+                    is_first == Some(true) && self.granted.has_statement(statement.as_bytes());
+                return Ok(is_sent.then(|| statement_event(event, name, &statement, sums)));
+            }
             Some(_) => None,
             None => schemas
                 .iter()

@@ -165,8 +165,36 @@ impl TableCopier<'_> {
             }
         }
         self.reader.run("COMMIT").await?;
+        if self.job.tables().is_none() {
+            self.copy_programs(schema, &tables).await?;
+        }
         self.control.set(&copied(schema), &position).await?;
         Ok(true)
+    }
+
+    /// Creates a shard's routines, views and triggers. Its rows must be copied first, or they would fire the triggers.
+    async fn copy_programs(&mut self, schema: &str, tables: &[Table]) -> Result<()> {
+        let (id, own) = (self.job.workflow.id, &mut self.control.session);
+        let programs = self.reader.programs(schema).await?;
+        for it in &programs {
+            own.require_definer(&format!("{} {}", it.kind, it.name), &it.definer)
+                .await?;
+        }
+        own.create_programs(id, schema, programs).await?;
+        for table in tables {
+            let name = Name::new(schema, &table.name);
+            for trigger in self.reader.triggers(&name).await? {
+                trigger
+                    .problem()
+                    .map_or(Ok(()), |it| Err(Error::Stop(it)))?;
+                own.require_definer(&format!("trigger {}", trigger.name), &trigger.definer)
+                    .await?;
+                own.allow_any_definer().await?;
+                own.create_with(&trigger.create(&name, &Mark::Internal.comment(id)))
+                    .await?;
+            }
+        }
+        Ok(())
     }
 
     /// An INSERT computes generated columns again, so it needs the time zone in which the rows were written. Nothing

@@ -9,7 +9,10 @@ use std::{
 
 use crate::error::Result;
 use crate::frame::session::BATCH_BYTES_MAX;
-use crate::plan::{changes::KeySet, key::RowKey};
+use crate::plan::{
+    key::RowKey,
+    work::{Changed, KeySet},
+};
 
 const MEMORY_MAX: usize = 16 << 20;
 /// The bytes that a key takes in memory besides its text.
@@ -20,10 +23,22 @@ const BATCH_KEYS_MAX: usize = 2_000;
 #[derive(Debug)]
 pub struct ChangedKeys {
     directory: PathBuf,
-    memory: BTreeSet<(usize, RowKey)>,
+    memory: BTreeSet<(Changed, RowKey)>,
     bytes: usize,
     /// The overflow file, with one key per line; keys may repeat. It is unnamed, so a crash leaves nothing behind.
     file: Option<File>,
+}
+
+/// Reads a line of the overflow file.
+fn parse(line: &str) -> Option<(Changed, RowKey)> {
+    let (letter, rest) = line.split_at_checked(1)?;
+    let (number, key) = rest.split_once(' ')?;
+    let what = match letter {
+        "c" => Changed::Row,
+        "r" => Changed::Replaced,
+        _ => Changed::Parent,
+    };
+    Some((what(number.parse().ok()?), key.to_owned()))
 }
 
 impl ChangedKeys {
@@ -41,12 +56,12 @@ impl ChangedKeys {
         self.file.is_some() || self.memory.len() >= BATCH_KEYS_MAX
     }
 
-    /// Removes the changed keys of a flow from `others`.
-    pub fn remove_from(&self, flow: usize, others: &mut BTreeSet<RowKey>) -> Result<()> {
+    /// Removes these keys from `others`.
+    pub fn remove_from(&self, others: &mut BTreeSet<(Changed, RowKey)>) -> Result<()> {
         for batch in self.batches()? {
-            let (number, keys) = batch?;
-            for key in keys.iter().filter(|_| number == flow) {
-                others.remove(key);
+            let (what, keys) = batch?;
+            for key in keys {
+                others.remove(&(what, key));
             }
         }
         Ok(())
@@ -57,24 +72,21 @@ impl ChangedKeys {
         !self.is_full() && self.bytes < BATCH_BYTES_MAX
     }
 
-    /// Iterates over all changed keys in batches. Each batch belongs to one copied table (flow).
+    /// Iterates over all changed keys in batches. The keys of a batch stand for the same thing.
     pub fn batches(
         &self,
-    ) -> Result<impl Iterator<Item = Result<(usize, Vec<RowKey>)>> + Send + '_> {
+    ) -> Result<impl Iterator<Item = Result<(Changed, Vec<RowKey>)>> + Send + '_> {
         if let Some(mut file) = self.file.as_ref() {
             file.rewind()?;
         }
         let lines = self.file.iter().flat_map(|it| BufReader::new(it).lines());
         let stored = lines.map(|line| {
             let line = line?;
-            let parts = line
-                .split_once(' ')
-                .and_then(|(flow, key)| Some((flow.parse().ok()?, key.to_owned())));
-            parts.ok_or_else(|| std::io::Error::other("a line is damaged"))
+            parse(&line).ok_or_else(|| std::io::Error::other("a line is damaged"))
         });
         let mut all = stored.chain(self.memory.iter().cloned().map(Ok)).peekable();
         Ok(std::iter::from_fn(move || {
-            let (flow, first) = match all.next()? {
+            let (what, first) = match all.next()? {
                 Ok(first) => first,
                 Err(error) => return Some(Err(error.into())),
             };
@@ -82,12 +94,12 @@ impl ChangedKeys {
             while keys.len() < BATCH_KEYS_MAX
                 && bytes < BATCH_BYTES_MAX
                 && let Some(Ok((_, key))) =
-                    all.next_if(|it| it.as_ref().is_ok_and(|it| it.0 == flow))
+                    all.next_if(|it| it.as_ref().is_ok_and(|it| it.0 == what))
             {
                 bytes += key.len();
                 keys.push(key);
             }
-            Some(Ok((flow, keys)))
+            Some(Ok((what, keys)))
         }))
     }
 
@@ -98,8 +110,13 @@ impl ChangedKeys {
         };
         file.seek(SeekFrom::End(0))?;
         let mut writer = BufWriter::new(file);
-        for (flow, key) in std::mem::take(&mut self.memory) {
-            writeln!(writer, "{flow} {key}")?;
+        for (what, key) in std::mem::take(&mut self.memory) {
+            let (letter, number) = match what {
+                Changed::Row(number) => ('c', number),
+                Changed::Replaced(number) => ('r', number),
+                Changed::Parent(number) => ('p', number),
+            };
+            writeln!(writer, "{letter}{number} {key}")?;
         }
         self.bytes = 0;
         Ok(writer.flush()?)
@@ -115,9 +132,9 @@ impl KeySet for ChangedKeys {
         self.file.is_none() && self.memory.is_empty()
     }
 
-    fn add(&mut self, flow: usize, key: RowKey) -> Result<()> {
+    fn add(&mut self, what: Changed, key: RowKey) -> Result<()> {
         let bytes = key.len() + OVERHEAD;
-        if self.memory.insert((flow, key)) {
+        if self.memory.insert((what, key)) {
             self.bytes += bytes;
         }
         if self.bytes > MEMORY_MAX {
@@ -129,8 +146,8 @@ impl KeySet for ChangedKeys {
 
     fn append(&mut self, other: Self) -> Result<()> {
         for batch in other.batches()? {
-            let (flow, keys) = batch?;
-            keys.into_iter().try_for_each(|key| self.add(flow, key))?;
+            let (what, keys) = batch?;
+            keys.into_iter().try_for_each(|key| self.add(what, key))?;
         }
         Ok(())
     }
@@ -144,7 +161,8 @@ mod tests {
     fn changed_row_keys_spilled_to_disk_are_all_returned_on_every_read() {
         let directory = tempfile::tempdir().unwrap();
         let mut keys = ChangedKeys::new(directory.path());
-        let key = |number: usize| (number % 2, format!("_binary x'{number:0999}'"));
+        let kinds = [Changed::Row(0), Changed::Replaced(0), Changed::Parent(1)];
+        let key = |number: usize| (kinds[number % 3], format!("_binary x'{number:0999}'"));
         for round in 1..=2 {
             for (flow, key) in (0..round * 20_000).map(key) {
                 keys.add(flow, key).unwrap();
@@ -157,9 +175,9 @@ mod tests {
             }
             assert!(found == (0..round * 20_000).map(key).collect());
         }
-        let mut different = BTreeSet::from([0, 1, 39_998, 40_000].map(|it| key(it).1));
-        keys.remove_from(0, &mut different).unwrap();
-        assert!(different == [1, 40_000].map(|it| key(it).1).into());
+        let mut different = BTreeSet::from([0, 1, 39_998, 40_000].map(key));
+        keys.remove_from(&mut different).unwrap();
+        assert!(different == [key(40_000)].into());
         assert_eq!(directory.path().read_dir().unwrap().count(), 0);
     }
 }

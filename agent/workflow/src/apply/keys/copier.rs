@@ -1,22 +1,26 @@
 //! Keeps the copies current: reads the binary log as far as it is committed, and commits the changed rows, the next
 //! chunk and the new position together.
 
+use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use vt_client::BinlogStream;
 use vt_proto::gtid::GtidSet;
 
 use super::changed_keys::ChangedKeys;
-use super::job::{CopyKind, Job, Plan};
+use super::job::{CopyKind, Job};
 use super::state::{Progress, State};
+use super::ties;
 use super::transaction::Transaction;
 use super::writer::saved_table;
 use crate::error::{Error, Result};
 use crate::frame::{process::Process, session::Session};
 use crate::plan::{
-    changes::{Changes, KeySet as _},
+    changes::Changes,
+    key::RowKey,
     places::{Places, Side},
     throttle::{chunk_rows_min, next_chunk_rows},
+    work::{Changed, KeySet as _, Plan},
 };
 
 const HEARTBEAT: Duration = Duration::from_secs(5);
@@ -25,7 +29,7 @@ const EVENT_TIME_MAX: Duration = Duration::from_secs(300);
 /// The position is saved at this interval even if no row has changed, so that older binary logs can be purged.
 const SAVE_PERIOD: Duration = Duration::from_secs(30);
 /// The first chunk is small, because the size of a row is not known yet.
-const FIRST_CHUNK_ROWS: u64 = 16;
+pub const FIRST_CHUNK_ROWS: u64 = 16;
 
 pub struct Copier {
     pub session: Session,
@@ -45,7 +49,11 @@ pub struct Copier {
     pub filled_since: Option<Instant>,
     /// For each table being copied, the minimum number of rows in a chunk.
     pub rows_min: Vec<u64>,
+    /// For each table being copied, InnoDB's estimate of its rows.
+    pub table_rows: Vec<u64>,
     pub chunk_rows: u64,
+    /// The rows in which the comparison has found a difference. Copying a row again removes it.
+    pub different: BTreeSet<(Changed, RowKey)>,
     log: BinlogStream,
     saved_at: Instant,
 }
@@ -59,13 +67,18 @@ impl Copier {
         (side, state): (Side, State),
     ) -> Result<Self> {
         let places = job.places.clone();
-        let mut plan = job.plan(kind, &mut session, side).await?;
+        let ties = ties::read(&mut session, &places, &state).await?;
+        if state.has_ties {
+            ties::equip(&mut session, &ties).await?;
+        }
+        let mut plan = job.plan(kind, &mut session, side, ties).await?;
         let progress = Progress::read(&mut session, &places, plan.flows.len()).await?;
-        let mut rows_min = Vec::new();
+        let (mut rows_min, mut table_rows) = (Vec::new(), Vec::new());
         for flow in &mut plan.flows {
             flow.keeps_extra = !state.switch_gtid.is_empty();
             let (rows, bytes) = session.size(&flow.sources[0]).await?;
             rows_min.push(chunk_rows_min(rows, bytes));
+            table_rows.push(rows * flow.sources.len() as u64);
         }
         session.run("COMMIT").await?;
         for (number, flow) in plan.flows.iter().enumerate() {
@@ -82,7 +95,7 @@ impl Copier {
         let case = session.name_case().await?;
         let keys = ChangedKeys::new(&process.directory);
         Ok(Self {
-            changes: Changes::new(&places, &plan.flows, case, state.position.clone(), keys),
+            changes: Changes::new(&places, &plan, case, state.position.clone(), keys),
             session,
             places,
             side,
@@ -94,6 +107,8 @@ impl Copier {
             complete_since: None,
             filled_since: None,
             rows_min,
+            table_rows,
+            different: BTreeSet::new(),
             log,
             saved_at: Instant::now(),
             chunk_rows: FIRST_CHUNK_ROWS,
@@ -140,8 +155,7 @@ impl Copier {
     async fn read_event(&mut self) -> Result<()> {
         let ended = || Error::Temporary("mysqld: it has ended its binary log".to_owned());
         let event = self.log.next_event(EVENT_TIME_MAX).await?;
-        self.changes
-            .take(&event.ok_or_else(ended)?, &self.plan.flows)
+        self.changes.take(&event.ok_or_else(ended)?, &self.plan)
     }
 
     /// Finds the completed switch in the binary log, and saves its GTID in the state table. No row change lies between

@@ -14,9 +14,13 @@ use super::clean::clean;
 use super::copier::Copier;
 use super::diff::Diff;
 use super::job::{CopyKind, Job};
+use super::layouts::create_programs;
 use super::prepare::prepare;
 use super::state::State;
+use super::statistics::analyze;
 use super::switch::SwitchOutcome;
+use super::ties;
+use super::workers::{Workers, undo_open_round};
 use crate::error::{Error, Result};
 use crate::frame::process::Process;
 use crate::frame::session::Session;
@@ -40,6 +44,7 @@ struct Engine<'a, K> {
 struct Work {
     copier: Copier,
     pacer: Pacer,
+    workers: Workers,
     diff: Option<Diff>,
     /// The current step, when it began in this session, and its row count at that time.
     measured: Option<(Step, Instant, u64)>,
@@ -62,6 +67,11 @@ impl<K: CopyKind> Engine<'_, K> {
         let mut session = Session::open(&self.process.server).await?;
         session.claim_state(job.places.id).await?;
         let state = State::read(&mut session, &job.places).await?;
+        if let Some(state) = state.as_ref().filter(|it| !it.is_cleaning)
+            && ties::repair(&mut session, &job.places, state).await?
+        {
+            return Ok(());
+        }
         let side = job.side(&mut session).await?;
         let (switched, mut start) = resume(&job.workflow, state.as_ref().map(State::noted), side);
         if let (Start::NoteSwitch, Some(state)) = (start, state.clone()) {
@@ -130,7 +140,9 @@ impl<K: CopyKind> Engine<'_, K> {
             report.bytes_total += bytes;
         }
         copier.session.run("COMMIT").await?;
+        undo_open_round(&mut copier).await?;
         let mut work = Work {
+            workers: Workers::new(&self.process.server),
             pacer: Pacer::new(&mut copier.session, Instant::now()).await?,
             copier,
             diff: None,
@@ -174,7 +186,7 @@ impl<K: CopyKind> Engine<'_, K> {
         }
         let outcome = if copier.next_flow().is_none() && copier.state.diff > 0 {
             // Every error is temporary: the tables may be renamed already, and the next session checks that.
-            let outcome = copier.switch(&process.server, self.kind, job.workflow.force);
+            let outcome = copier.switch(&process.server, self.kind, job);
             outcome.await.map_err(|error| {
                 report.switched = None;
                 Error::Temporary(error.to_string())
@@ -214,8 +226,19 @@ impl<K: CopyKind> Engine<'_, K> {
         let (may_work, slowed_by) = work.pacer.permit(pace, replica_lag_ms);
         // Changed rows go before new chunks: the further they lag, the more of the binary log is read needlessly.
         let may_work = may_work && work.copier.is_current;
-        let is_current = work.copier.step(may_work && step == Step::Copying).await?;
-        if may_work && step == Step::Comparing && work.compare(job.workflow.diff).await? && verifies
+        let workers = work.pacer.workers(pace);
+        let is_current = if may_work && step == Step::Copying {
+            work.workers.step(&mut work.copier, workers).await?
+        } else {
+            work.copier.step(false).await?
+        };
+        if step == Step::Following {
+            work.workers.sessions(0).await?;
+        }
+        if may_work
+            && step == Step::Comparing
+            && work.compare(job.workflow.diff, workers).await?
+            && verifies
         {
             let Copier { state, session, .. } = &mut work.copier;
             let verdict = Verdict::new(&state.switch_gtid, Verification::Rechecked);
@@ -242,11 +265,11 @@ impl<K: CopyKind> Engine<'_, K> {
 
 impl Work {
     /// Returns whether all tables have been compared.
-    async fn compare(&mut self, request: u32) -> Result<bool> {
+    async fn compare(&mut self, request: u32, workers: usize) -> Result<bool> {
         self.diff.take_if(|it| it.request != request);
         let copier = &mut self.copier;
         let diff = self.diff.get_or_insert_with(|| Diff::new(request));
-        if !diff.step(copier).await? {
+        if !diff.step(copier, &mut self.workers, workers).await? {
             return Ok(false);
         }
         if copier.places.is_sharding() && copier.side != Side::New {
@@ -254,11 +277,14 @@ impl Work {
             // log reader notices only DDL on tables.
             let objects = copier
                 .session
-                .stored_objects(&copier.places.old_homes)
+                .other_objects(&copier.places.old_homes, &copier.plan.ties)
                 .await?;
             if !objects.is_empty() {
                 return Err(Error::Stop(objects.join("; ")));
             }
+        }
+        if copier.state.diff == 0 {
+            analyze(&mut copier.session, copier.places.id, &copier.plan.flows).await?;
         }
         copier.state.diff = request;
         copier
@@ -284,11 +310,18 @@ impl Work {
         let user = self.copier.session.column(&sql).await?.pop();
         self.copier.session.run("COMMIT").await?;
         self.has_grants = user.is_none();
+        if self.has_grants && self.copier.side == Side::OldBesideShards {
+            // Not earlier, because a view over another view can be created only if that one's definer may read its tables.
+            create_programs(&mut self.copier.session, job, &self.copier.plan.ties).await?;
+        }
         Ok(user.map(|it| format!("user {it} has no rights on the shards yet")))
     }
 
     fn describe(&mut self, step: Step, report: &mut WorkflowReport) {
-        let copied = self.copier.progress.iter().map(|it| it.rows).sum();
+        // Link tables are copied, but not compared.
+        let counted = self.copier.plan.flows.iter().zip(&self.copier.progress);
+        let counted = counted.filter(|it| step == Step::Copying || it.0.link.is_none());
+        let copied = counted.map(|it| it.1.rows).sum();
         report.set_step(step);
         report.rows_done = match step {
             Step::Comparing => self.diff.as_ref().map_or(0, |it| it.cursor.rows),

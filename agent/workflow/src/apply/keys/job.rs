@@ -1,5 +1,7 @@
 //! `Job`, a coordinator's order parsed for the copy engine, and `CopyKind`, which each kind of workflow implements.
 
+use std::collections::BTreeMap;
+
 use vt_proto::{
     wire::{WorkflowCheckResult as Checked, WorkflowOrder},
     workflow::{Mark, Workflow},
@@ -9,9 +11,11 @@ use vt_sql::ddl::AlterSettings;
 use crate::error::{Error, Result};
 use crate::frame::{process::workflow_of, session::Session};
 use crate::plan::{
-    flow::Flow,
+    cascades::{Group, Planner, graph::Graph},
     places::{Places, Side},
-    table::Name,
+    table::{Name, Table},
+    ties::Ties,
+    work::Plan,
 };
 
 /// What differs between the kinds of workflows that copy within one server.
@@ -20,10 +24,16 @@ pub trait CopyKind {
     async fn problems(&self, session: &mut Session, job: &Job) -> Result<Checked>;
 
     /// Creates the new tables, empty. The schemas that hold tables while they are not in use already exist.
-    async fn create_copies(&self, session: &mut Session, job: &Job) -> Result<()>;
+    async fn create_copies(&self, session: &mut Session, job: &Job) -> Result<Ties>;
 
     /// Plans the flows from the old tables to the new ones.
-    async fn plan_tables(&self, session: &mut Session, job: &Job, side: Side) -> Result<Plan>;
+    async fn plan_tables(
+        &self,
+        session: &mut Session,
+        job: &Job,
+        side: Side,
+        ties: &Ties,
+    ) -> Result<Plan>;
 
     /// The answer to the coordinator's check before the start.
     async fn check(&self, session: &mut Session, job: &Job) -> Result<Checked> {
@@ -36,7 +46,7 @@ pub trait CopyKind {
     }
 
     /// The marker that tells readers of the binary log about a switch away from `side`.
-    fn mark(&self, _: &Places, _: Side) -> Result<Mark> {
+    fn mark(&self, _: &Job, _: Side, _: &Plan) -> Result<Mark> {
         Ok(Mark::Switch)
     }
 
@@ -59,17 +69,6 @@ pub struct Job {
     pub places: Places,
     /// The vschemas of the old and the new layout.
     pub vschemas: [String; 2],
-}
-
-/// The tables to copy in the current direction: old to new before a workflow's switch, new to old after it.
-#[derive(Default)]
-pub struct Plan {
-    pub flows: Vec<Flow>,
-    /// For each entry of `flows`, the copy of the same table in the reverse direction.
-    pub opposite: Vec<Flow>,
-    /// For each schema, the tables that a switch moves. They include the lookup tables.
-    pub old_tables: Vec<Vec<String>>,
-    pub new_tables: Vec<Vec<String>>,
 }
 
 impl Job {
@@ -104,16 +103,110 @@ impl Job {
         kind: &impl CopyKind,
         session: &mut Session,
         side: Side,
+        ties: Ties,
     ) -> Result<Plan> {
-        let mut plan = kind.plan_tables(session, self, side).await?;
+        let mut plan = kind.plan_tables(session, self, side, &ties).await?;
         let environment = session.environment(&kind.settings()).await?;
         if side == Side::New {
             std::mem::swap(&mut plan.flows, &mut plan.opposite);
         }
+        plan.ties = ties;
+        self.plan_cascades(session, &mut plan, usize::from(side == Side::New))
+            .await?;
         for flow in plan.flows.iter_mut().chain(&mut plan.opposite) {
             flow.environment = environment.clone();
         }
         Ok(plan)
+    }
+
+    /// Fails if the cascades cannot be followed on `side`. The plan's flows lead from the tables in use to empty copies.
+    pub async fn rehearse_cascades(
+        &self,
+        session: &mut Session,
+        mut plan: Plan,
+        side: usize,
+    ) -> Result<()> {
+        let (groups, tables) = self.cascading_tables(session, &plan, 0).await?;
+        let flows = if side == 0 {
+            &mut plan.flows
+        } else {
+            &mut plan.opposite
+        };
+        let planner = Planner {
+            ties: &plan.ties,
+            tables: &tables,
+            side,
+            schema: "",
+        };
+        planner.plan(flows, &groups).map(drop).map_err(Error::Stop)
+    }
+
+    /// Adds the cascades and link tables to a plan. `side` is 1 if its flows lead from the new tables to the old ones.
+    async fn plan_cascades(
+        &self,
+        session: &mut Session,
+        plan: &mut Plan,
+        side: usize,
+    ) -> Result<()> {
+        let (groups, tables) = self.cascading_tables(session, plan, side).await?;
+        let planner = Planner {
+            ties: &plan.ties,
+            tables: &tables,
+            side,
+            schema: &self.places.links(),
+        };
+        // The same plan was rehearsed before the start, so only DDL can make it fail now.
+        plan.cascades = planner
+            .plan(&mut plan.flows, &groups)
+            .map_err(Error::TableChanged)?;
+        let links = plan.flows.iter().filter(|it| it.link.is_some());
+        plan.opposite.splice(..0, links.cloned());
+        for table in Graph::new(&plan.ties).related() {
+            let homes = groups.iter().flat_map(|it| &it.home);
+            plan.related.extend(homes.map(|it| Name::new(it, &table)));
+        }
+        Ok(())
+    }
+
+    /// Groups the flows, and reads the old and new definitions of the tables that cascades connect.
+    async fn cascading_tables(
+        &self,
+        session: &mut Session,
+        plan: &Plan,
+        side: usize,
+    ) -> Result<(Vec<Group>, BTreeMap<String, [Table; 2]>)> {
+        let (graph, is_sharding) = (Graph::new(&plan.ties), self.places.is_sharding());
+        let mut groups = BTreeMap::<_, Group>::new();
+        for (number, flow) in plan.flows.iter().enumerate() {
+            let source = flow.sources.first().filter(|_| !is_sharding);
+            let home = source.map(|it| it.schema.clone());
+            let group = groups.entry(home.clone()).or_default();
+            group.home = home;
+            let mut tables = plan.ties.tables.iter();
+            let name = tables.clone().find(|it| **it == flow.table);
+            let name =
+                name.or_else(|| tables.find(|it| it.to_lowercase() == flow.table.to_lowercase()));
+            group.flows.extend(name.map(|it| (it.clone(), number)));
+        }
+        let groups = Vec::from_iter(groups.into_values());
+        let mut tables = BTreeMap::new();
+        let first = groups.first().cloned().unwrap_or_default();
+        for name in graph.tables() {
+            let flow = first.flows.get(&name).map(|it| &plan.flows[*it]);
+            let used = match (flow.and_then(|it| it.sources.first()), &first.home) {
+                (Some(source), _) => source.clone(),
+                (None, Some(home)) => Name::new(home, &name),
+                (None, None) => continue,
+            };
+            let used = session.table(&used).await?;
+            let mut both = match flow.filter(|_| !is_sharding) {
+                Some(flow) => [used, session.table(&flow.targets[0]).await?],
+                None => [used.clone(), used],
+            };
+            both.rotate_left(side);
+            tables.insert(name, both);
+        }
+        Ok((groups, tables))
     }
 
     /// Finds the problems in the existing tables and the server's settings that prevent the copy.

@@ -7,14 +7,16 @@ use vt_proto::wire::WorkflowCheckResult as Checked;
 use vt_sql::base_table::NOT_A_VIEW;
 
 use super::inventory::Inventory;
-use super::job::{Job, Plan};
+use super::job::Job;
 use crate::error::{Error, Result};
-use crate::frame::session::{Session, number};
+use crate::frame::session::Session;
 use crate::plan::{
     flow::Flow,
     layout::{Extent, lookup_definition},
     places::Side,
     table::{Name, joined, list, quoted},
+    ties::Ties,
+    work::Plan,
 };
 
 /// The time limit for scanning one column for NULL. A NULL that is not found now stops the copy later.
@@ -30,6 +32,11 @@ pub async fn problems(session: &mut Session, job: &Job, extent: Extent) -> Resul
     let (layouts, copied) = (&inventory.layouts, &inventory.copied);
     let mut taken = Vec::from_iter(copied.iter().map(|it| it.table.clone()));
     let environment = session.environment(&Default::default()).await?;
+    let ties = ties(session, &inventory).await?;
+    checked
+        .problems
+        .extend(session.other_objects(&job.places.old_homes, &ties).await?);
+    checked.problems.extend(layouts.program_problems(&ties));
     for name in copied {
         let (table, problems) = (session.table(name).await?, &mut checked.problems);
         for constraint in session.constraints(name).await? {
@@ -49,6 +56,9 @@ pub async fn problems(session: &mut Session, job: &Job, extent: Extent) -> Resul
         if let Some(problem) = old_tables(session, &inventory, &back).await? {
             problems.push(problem);
             continue;
+        }
+        if extent == Extent::Keyspace {
+            problems.extend(layouts.check_ties(&table, &ties).err());
         }
         let copies = if flow.sharding.is_some() {
             1
@@ -71,18 +81,21 @@ pub async fn problems(session: &mut Session, job: &Job, extent: Extent) -> Resul
         problems.extend(flow.environment_problem());
         problems.extend(null_key(session, &flow).await?);
     }
-    let old = BTreeSet::from_iter(inventory.tables.concat());
-    let dropped = old.iter().filter(|it| !taken.contains(it));
-    checked.warnings.extend(dropped.map(|it| {
-        format!("lookup table {it} is not copied, because no vindex of the new vschema fills it")
-    }));
-    let named = layouts.new.vschema.tables();
-    let named = named.map(|(name, _)| String::from_utf8_lossy(name).into_owned());
-    let unknown = named.filter(|it| !taken.contains(it) && !old.contains(it));
-    checked
-        .warnings
-        .extend(unknown.map(|it| format!("the vschema names {it}, but there is no such table")));
+    checked.warnings.extend(left_out(&inventory, &taken));
     Ok(checked)
+}
+
+/// Warnings about tables of the old layout or of the new vschema that the new shards will lack.
+fn left_out(inventory: &Inventory, created: &[String]) -> Vec<String> {
+    let old = BTreeSet::from_iter(inventory.tables.concat());
+    let dropped = old.iter().filter(|it| !created.contains(it)).map(|it| {
+        format!("lookup table {it} is not copied, because no vindex of the new vschema fills it")
+    });
+    let named = inventory.layouts.new.vschema.tables();
+    let named = named.map(|(name, _)| String::from_utf8_lossy(name).into_owned());
+    let unknown = named.filter(|it| !created.contains(it) && !old.contains(it));
+    let unknown = unknown.map(|it| format!("the vschema names {it}, but there is no such table"));
+    dropped.chain(unknown).collect()
 }
 
 async fn schemas(session: &mut Session, job: &Job, inventory: &Inventory) -> Result<Vec<String>> {
@@ -100,8 +113,10 @@ async fn schemas(session: &mut Session, job: &Job, inventory: &Inventory) -> Res
             ));
         }
     }
-    problems.extend(session.stored_objects(homes).await?);
-    problems.extend(foreign_keys(session, homes).await?);
+    let leaving = session.leaving_keys(homes).await?.into_iter();
+    problems.extend(leaving.map(|[name, child, parent]| {
+        format!("foreign key {name} of {child}{parent} connects two keyspaces; drop it")
+    }));
     // Report tables whose columns differ between shards: one shard's definition is used to copy them all, and to find
     // keys in the binary log.
     let sql = format!(
@@ -157,30 +172,49 @@ async fn old_tables(
     Ok(None)
 }
 
-async fn foreign_keys(session: &mut Session, schemas: &[String]) -> Result<Vec<String>> {
-    let schemas = list(schemas);
+/// The keyspace's foreign keys, triggers, views and routines, with its tables spelled as in the vschema.
+async fn ties(session: &mut Session, inventory: &Inventory) -> Result<Ties> {
+    let (case, mut keys) = (session.name_case().await?, Vec::new());
+    let tables = Vec::from_iter(inventory.copied.iter().map(|it| it.table.clone()));
+    let respell = |name: &String| tables.iter().find(|it| case.same(it, name)).cloned();
+    for schema in &inventory.layouts.old.schemas {
+        for mut key in session.foreign_keys(schema).await? {
+            let Some(ends) = respell(&key.table).zip(respell(&key.parent)) else {
+                continue;
+            };
+            (key.table, key.parent) = ends;
+            if !keys.contains(&key) {
+                keys.push(key);
+            }
+        }
+    }
+    let (homes, mut triggers) = (&inventory.layouts.old.schemas, Vec::new());
     let sql = format!(
-        "SELECT DISTINCT constraint_name, table_name, constraint_schema <> unique_constraint_schema, CONCAT(update_rule, delete_rule) REGEXP 'CASCADE|SET' \
-         FROM information_schema.referential_constraints WHERE constraint_schema IN ({schemas}) OR unique_constraint_schema IN ({schemas})"
+        "SELECT DISTINCT event_object_table FROM information_schema.triggers WHERE trigger_schema IN ({}) ORDER BY 1",
+        list(homes)
     );
-    let problem = |[name, table, leaves, cascades]: [String; 4]| match () {
-        () if number(&leaves) == 1 => Some(format!(
-            "foreign key {name} of {table} connects two keyspaces; drop it"
-        )),
-        // Cascades are refused in all versions. From 9.6 on MySQL can write them to the binary log, but 9.7.4 stops
-        // doing so on a connection that was reset, as pooled connections are.
-        () if number(&cascades) == 1 => Some(format!(
-            "foreign key {name} of {table} cascades, and MySQL can leave cascaded changes out of the binary log; \
-             remove CASCADE and SET NULL until the workflow is complete"
-        )),
-        () => None,
-    };
-    Ok(session
-        .texts(&sql)
-        .await?
-        .into_iter()
-        .filter_map(problem)
-        .collect())
+    let triggered = Vec::from_iter(session.column(&sql).await?.iter().filter_map(respell));
+    let programs = session.programs(&homes[0]).await?;
+    for (number, home) in homes.iter().enumerate() {
+        let mut own = Vec::new();
+        for table in &triggered {
+            own.extend(session.triggers(&Name::new(home, table)).await?);
+        }
+        if number > 0 && own != triggers {
+            return Err(Error::Stop(format!(
+                "{home} has other triggers than {}; make them equal",
+                homes[0]
+            )));
+        }
+        triggers = own;
+    }
+    Ok(Ties {
+        tables,
+        triggers,
+        programs,
+        keys: [keys.clone(), keys],
+        ..Ties::default()
+    })
 }
 
 async fn null_key(session: &mut Session, flow: &Flow) -> Result<Option<String>> {
@@ -222,8 +256,9 @@ async fn null_key(session: &mut Session, flow: &Flow) -> Result<Option<String>> 
 }
 
 /// Creates the new shards. Each gets every table, even one whose rows are all in another shard.
-pub async fn create_shards(session: &mut Session, job: &Job, extent: Extent) -> Result<()> {
+pub async fn create_shards(session: &mut Session, job: &Job, extent: Extent) -> Result<Ties> {
     let (id, shards) = (job.places.id, &job.places.new_homes);
+    session.allow_any_foreign_key().await?;
     for shard in shards {
         session
             .create_schema(id, shard, &job.places.old_homes[0])
@@ -250,7 +285,30 @@ pub async fn create_shards(session: &mut Session, job: &Job, extent: Extent) -> 
             }
         }
     }
-    Ok(())
+    ties(session, &inventory).await
+}
+
+/// Gives each new shard the views and functions that it lacks.
+pub async fn create_programs(session: &mut Session, job: &Job, ties: &Ties) -> Result<()> {
+    if ties.programs.is_empty() {
+        return Ok(());
+    }
+    let inventory =
+        Inventory::read(session, job, Side::OldBesideShards, Extent::SomeShards).await?;
+    for shard in &job.places.new_homes {
+        let mut programs = ties.programs.clone();
+        for program in &mut programs {
+            let own =
+                inventory
+                    .layouts
+                    .in_shard(&program.statement, &program.variables.lex(), shard);
+            program.statement = own.map_err(Error::Stop)?;
+        }
+        session
+            .create_programs(job.places.id, shard, programs)
+            .await?;
+    }
+    session.run("COMMIT").await.map(drop)
 }
 
 pub async fn plan_tables(

@@ -8,6 +8,7 @@ use vt_proto::wire::{WorkflowCheckResult as Checked, WorkflowOrder};
 use super::clean::drop_copies;
 use super::job::{CopyKind, Job};
 use super::state::State;
+use super::ties;
 use crate::error::{Error, Result};
 use crate::frame::session::Session;
 
@@ -34,7 +35,7 @@ pub async fn prepare(
 ) -> Result<()> {
     let places = &job.places;
     if state.is_some() {
-        drop_copies(session, places, false).await?;
+        drop_copies(session, places, None).await?;
     }
     // The position is read before the table definitions, so that the engine sees any later DDL in the binary log.
     let position = session.executed().await?;
@@ -55,12 +56,29 @@ pub async fn prepare(
     {
         session.create_schema(places.id, schema, like).await?;
     }
-    kind.create_copies(session, job).await?;
+    let ties = kind.create_copies(session, job).await?;
     let state = State {
         is_prepared: true,
         position,
+        has_ties: ties.matter(),
         ..State::default()
     };
+    if state.has_ties {
+        let side = job.side(session).await?;
+        let plan = job.plan(kind, session, side, ties).await?;
+        session
+            .create_schema(places.id, &places.links(), &places.old_homes[0])
+            .await?;
+        for (flow, link) in plan
+            .flows
+            .iter()
+            .filter_map(|it| Some((it, it.link.as_ref()?)))
+        {
+            let sql = format!("CREATE TABLE {} {}", flow.targets[0], link.definition);
+            session.ddl(places.id, &sql).await?;
+        }
+        ties::store(session, places, &state, &plan.ties).await?;
+    }
     state.commit(session, places).await
 }
 

@@ -12,6 +12,9 @@ use crate::plan::{
 pub const STATE: &str = "state";
 pub const PROGRESS: &str = "progress";
 const VERDICT: &str = "verdict";
+/// Precedes the position of a workflow with foreign keys or triggers. An engine of release 0.3.0 would lose those in a
+/// switch, but it cannot read this, and stops.
+const WITH_TIES: &str = "format 2: ";
 
 #[derive(Clone, Debug, Default)]
 pub struct State {
@@ -25,6 +28,8 @@ pub struct State {
     pub diff: u32,
     /// Cleanup is dropping tables, so only `switched` still tells whether the old or the new ones are in use.
     pub is_cleaning: bool,
+    /// The workflow has stored foreign keys or triggers.
+    pub has_ties: bool,
 }
 
 /// The progress of a flow's initial copy.
@@ -39,6 +44,15 @@ pub struct Progress {
 impl Progress {
     pub fn is_begun(&self) -> bool {
         self.is_done || self.last_key.is_some()
+    }
+
+    /// The progress after a further range, which ends at `last_key`.
+    pub fn after(&self, last_key: Option<RowKey>, rows: u64) -> Self {
+        Self {
+            is_done: last_key.is_none(),
+            last_key,
+            rows: self.rows + rows,
+        }
     }
 }
 
@@ -57,7 +71,7 @@ impl State {
             .await?;
         let state = "id TINYINT PRIMARY KEY, writes BIGINT NOT NULL DEFAULT 0, prepared BOOL, position LONGBLOB, \
             switched BOOL, switch_gtid BLOB, diff INT UNSIGNED, cleaning BOOL";
-        let progress = "flow INT PRIMARY KEY, last_key BLOB, done BOOL, copied_rows BIGINT";
+        let progress = "flow INT PRIMARY KEY, last_key LONGBLOB, done BOOL, copied_rows BIGINT";
         for (table, columns) in [(STATE, state), (PROGRESS, progress)] {
             let table = places.own_table(table);
             session
@@ -86,7 +100,11 @@ impl State {
         let damaged = |_| Error::Stop(format!("the position in {table} is damaged"));
         Ok(Some(Self {
             is_prepared: prepared == "1",
-            position: position.parse().map_err(damaged)?,
+            has_ties: position.starts_with(WITH_TIES),
+            position: position
+                .trim_start_matches(WITH_TIES)
+                .parse()
+                .map_err(damaged)?,
             switched: switched == "1",
             switch_gtid,
             diff: diff.parse().unwrap_or(0),
@@ -98,9 +116,10 @@ impl State {
     /// the engine's transactions by that change.
     pub async fn write(&self, session: &mut Session, places: &Places) -> Result<()> {
         let sql = format!(
-            "UPDATE {} SET writes = writes + 1, prepared = {}, position = '{}', switched = {}, switch_gtid = {}, diff = {}, cleaning = {}",
+            "UPDATE {} SET writes = writes + 1, prepared = {}, position = '{}{}', switched = {}, switch_gtid = {}, diff = {}, cleaning = {}",
             places.own_table(STATE),
             self.is_prepared,
+            if self.has_ties { WITH_TIES } else { "" },
             self.position,
             self.switched,
             literal(&self.switch_gtid),

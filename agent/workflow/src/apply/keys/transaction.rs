@@ -15,7 +15,11 @@ use super::copier::Copier;
 use super::state::Progress;
 use super::writer::{Writer, saved_table};
 use crate::error::{DUPLICATE_ENTRY, Error, Result};
-use crate::plan::{changes::KeySet as _, duplicates::Duplicates, flow::Flow, key::RowKey};
+use crate::plan::{
+    duplicates::Duplicates,
+    key::RowKey,
+    work::{Changed, KeySet as _, Plan},
+};
 
 /// The pause before a retry that found no new changes. A commit is visible shortly before it is in `gtid_executed`.
 const LOG_DELAY: Duration = Duration::from_millis(25);
@@ -51,8 +55,8 @@ impl<'a> Transaction<'a> {
         let rows = self.copier.chunk_rows;
         loop {
             let began = Instant::now();
-            let (mut writer, flows, progress) = self.attempt().await?;
-            let copied = writer.copy_chunk(&flows[number], &progress[number], rows);
+            let (mut writer, plan, progress) = self.attempt().await?;
+            let copied = writer.copy_chunk(&plan.flows[number], &progress[number], rows);
             match copied.await {
                 Ok(after) => {
                     after.write(writer.session, writer.places, number).await?;
@@ -95,18 +99,18 @@ impl<'a> Transaction<'a> {
             .await
     }
 
-    fn writer(&mut self) -> (Writer<'_>, &[Flow], &[Progress]) {
+    fn writer(&mut self) -> (Writer<'_>, &Plan, &[Progress]) {
         let copier = &mut *self.copier;
         let writer = Writer {
             session: &mut copier.session,
             places: &copier.places,
             is_last_try: self.duplicates.is_last_try(),
         };
-        (writer, &copier.plan.flows, &copier.progress)
+        (writer, &copier.plan, &copier.progress)
     }
 
     /// Sets a savepoint and returns a writer. [`Self::make_room`] rolls back to that savepoint.
-    async fn attempt(&mut self) -> Result<(Writer<'_>, &[Flow], &[Progress])> {
+    async fn attempt(&mut self) -> Result<(Writer<'_>, &Plan, &[Progress])> {
         self.copier.session.run("SAVEPOINT batch").await?;
         Ok(self.writer())
     }
@@ -114,17 +118,22 @@ impl<'a> Transaction<'a> {
     /// Deletes the rows whose changes have been read from the log, and returns their keys.
     async fn remove_changed(&mut self) -> Result<ChangedKeys> {
         let keys = replace(&mut self.copier.changes.keys, self.missing.empty());
-        let (mut writer, flows, progress) = self.writer();
-        let saving = writer.remove(flows, progress, &keys).await?;
+        let (mut writer, plan, progress) = self.writer();
+        let keys = writer.follow_cascades(plan, progress, keys).await?;
+        let saving = writer.remove(&plan.flows, progress, &keys).await?;
         self.saving.extend(saving);
+        if !self.copier.different.is_empty() {
+            keys.remove_from(&mut self.copier.different)?;
+        }
         Ok(keys)
     }
 
     async fn insert(&mut self, keys: &ChangedKeys, may_be_there: bool) -> Result<()> {
         for batch in keys.batches()? {
-            let (number, batch) = batch?;
-            let progress = self.copier.progress.get(number);
-            if !progress.is_some_and(Progress::is_begun) {
+            let (Changed::Row(number), batch) = batch? else {
+                continue;
+            };
+            if !self.copier.progress[number].is_begun() {
                 continue;
             }
             while let Err(error) = self.insert_batch(number, &batch, may_be_there).await {
@@ -141,8 +150,8 @@ impl<'a> Transaction<'a> {
         keys: &[RowKey],
         may_be_there: bool,
     ) -> Result<()> {
-        let (mut writer, flows, progress) = self.attempt().await?;
-        let flow = &flows[number];
+        let (mut writer, plan, progress) = self.attempt().await?;
+        let flow = &plan.flows[number];
         if may_be_there {
             writer.delete(flow, keys).await?;
         }

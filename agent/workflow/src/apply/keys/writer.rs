@@ -10,9 +10,10 @@ use crate::error::{DUPLICATE_ENTRY, Error, Result};
 use crate::frame::session::{Session, short_lists};
 use crate::plan::{
     flow::Flow,
-    key::RowKey,
+    key::{Key, RowKey},
     places::Places,
-    table::{Name, quoted},
+    table::Name,
+    work::Changed,
 };
 
 /// Writes within the session's open transaction.
@@ -37,10 +38,9 @@ impl Writer<'_> {
         progress: &[Progress],
         keys: &ChangedKeys,
     ) -> Result<BTreeSet<usize>> {
-        if flows.iter().any(|it| !it.extra().is_empty()) {
+        if flows.iter().any(Flow::saves_extra) {
             for batch in keys.batches()? {
-                let (number, batch) = batch?;
-                if let Some(replaced) = number.checked_sub(flows.len()) {
+                if let (Changed::Replaced(replaced), batch) = batch? {
                     let (flow, saved) = (&flows[replaced], saved_table(self.places, replaced));
                     self.delete(flow, &batch).await?;
                     let sql = format!("DELETE FROM {saved} WHERE {}", flow.saved_among(&batch));
@@ -50,24 +50,36 @@ impl Writer<'_> {
         }
         let mut saving = BTreeSet::new();
         for batch in keys.batches()? {
-            let (number, batch) = batch?;
-            if !progress.get(number).is_some_and(Progress::is_begun) {
-                continue;
-            }
-            let (flow, saved) = (&flows[number], saved_table(self.places, number));
-            self.session.begin_writing(flow).await?;
-            if flow.keeps_extra
-                && let Some(query) = flow.save_extra(&flow.target_key.is_among(&batch))
+            if let (Changed::Row(number), batch) = batch?
+                && progress[number].is_begun()
+                && self.save_and_delete(number, &flows[number], &batch).await?
             {
-                // Ignore duplicates: a row that changes twice in this transaction is already saved, unchanged.
-                let keep = "ON DUPLICATE KEY UPDATE `vitrail$k0` = `vitrail$k0`";
-                let sql = format!("INSERT INTO {saved} {query} {keep}");
-                self.session.run(&sql).await?;
                 saving.insert(number);
             }
-            self.delete(flow, &batch).await?;
         }
         Ok(saving)
+    }
+
+    /// Returns whether values have been put into the flow's [`saved_table`].
+    pub async fn save_and_delete(
+        &mut self,
+        number: usize,
+        flow: &Flow,
+        keys: &[RowKey],
+    ) -> Result<bool> {
+        self.session.begin_writing(flow).await?;
+        let query = flow.save_extra(&flow.target_key.is_among(keys));
+        let query = query.filter(|_| flow.keeps_extra);
+        if let Some(query) = &query {
+            // Ignore duplicates: a row that changes twice in this transaction is already saved, unchanged.
+            let keep = "ON DUPLICATE KEY UPDATE `vitrail$k0` = `vitrail$k0`";
+            let saved = saved_table(self.places, number);
+            self.session
+                .run(&format!("INSERT INTO {saved} {query} {keep}"))
+                .await?;
+        }
+        self.delete(flow, keys).await?;
+        Ok(query.is_some())
     }
 
     pub async fn delete(&mut self, flow: &Flow, keys: &[RowKey]) -> Result<()> {
@@ -109,6 +121,30 @@ impl Writer<'_> {
                 .await?;
             }
         }
+        self.check_parents(flow, |key| key.is_among(keys)).await
+    }
+
+    /// Stops the workflow if one of these rows breaks a foreign key that only the copy has.
+    async fn check_parents(
+        &mut self,
+        flow: &Flow,
+        condition: impl Fn(&Key) -> String,
+    ) -> Result<()> {
+        for new in &flow.new_keys {
+            if let Some(row) = self
+                .session
+                .rows(&flow.orphan(new, &condition))
+                .await?
+                .pop()
+            {
+                return Err(Error::Stop(format!(
+                    "{} cannot be copied: foreign key {} finds no parent row for it in {} (error 1452); change the row and resume the workflow",
+                    flow.row(&flow.source_key.of_result(&row).unwrap_or_default()),
+                    new.name,
+                    new.parent.table
+                )));
+            }
+        }
         Ok(())
     }
 
@@ -120,24 +156,32 @@ impl Writer<'_> {
         rows: u64,
     ) -> Result<Progress> {
         self.session.begin_writing(flow).await?;
-        let (key, from) = (&flow.source_key, before.last_key.as_deref());
+        let from = before.last_key.as_deref();
         let last_key = self.session.range_end(flow, from, rows).await?;
-        let range = key.is_within(from, last_key.as_deref());
-        let (hint, mut count) = (format!("FORCE INDEX ({})", quoted(&key.index)), 0);
+        let count = self.copy_between(flow, from, last_key.as_deref()).await?;
+        Ok(before.after(last_key, count))
+    }
+
+    /// Copies the rows with keys after `from`, up to and including `to`, and returns their number.
+    pub async fn copy_between(
+        &mut self,
+        flow: &Flow,
+        from: Option<&str>,
+        to: Option<&str>,
+    ) -> Result<u64> {
+        let (range, hint) = (flow.source_key.is_within(from, to), flow.source_key.hint());
         if flow.sharding.is_some() {
-            count = self.distribute(flow, &hint, &range).await?;
-        } else {
-            for source in &flow.sources {
-                count += self
-                    .copy_range(flow, &format!("{source} {hint}"), &range)
-                    .await?;
-            }
+            return self.distribute(flow, &hint, &range).await;
         }
-        Ok(Progress {
-            is_done: last_key.is_none(),
-            last_key,
-            rows: before.rows + count,
-        })
+        let mut count = 0;
+        for source in &flow.sources {
+            count += self
+                .copy_range(flow, &format!("{source} {hint}"), &range)
+                .await?;
+        }
+        self.check_parents(flow, |key| key.is_within(from, to))
+            .await?;
+        Ok(count)
     }
 
     async fn copy_range(&mut self, flow: &Flow, source: &str, range: &str) -> Result<u64> {
@@ -163,7 +207,10 @@ impl Writer<'_> {
             .session
             .rows(&format!("SELECT {} FROM {from}", key.select()))
             .await?;
-        Ok(rows.iter().filter_map(|row| key.of_result(row)).collect())
+        // Rows can share a value of a key that is not unique, and must not be inserted once for each.
+        let mut seen = BTreeSet::new();
+        let keys = rows.iter().filter_map(|row| key.of_result(row));
+        Ok(keys.filter(|it| seen.insert(it.clone())).collect())
     }
 
     /// Copies the rows that meet a condition to their shards, and returns their number.

@@ -1,7 +1,13 @@
 //! Tests of the change reader with synthetic binary logs.
 
 use super::*;
-use crate::plan::{key::Key, table::tests::table};
+use crate::plan::{
+    flow::Flow,
+    key::{Key, RowKey},
+    table::tests::table,
+    ties::Trigger,
+    work::Changed,
+};
 
 impl KeySet for Vec<RowKey> {
     fn empty(&self) -> Self {
@@ -12,7 +18,7 @@ impl KeySet for Vec<RowKey> {
         Vec::is_empty(self)
     }
 
-    fn add(&mut self, _flow: usize, key: RowKey) -> Result<()> {
+    fn add(&mut self, _: Changed, key: RowKey) -> Result<()> {
         self.push(key);
         Ok(())
     }
@@ -45,7 +51,7 @@ fn update(schema: &str, from: u8, to: u8) -> Vec<Vec<u8>> {
 
 struct Log {
     changes: Changes<Vec<RowKey>>,
-    flows: Vec<Flow>,
+    plan: Plan,
     count: u64,
 }
 
@@ -64,10 +70,18 @@ impl Log {
             old_homes: vec!["s".to_owned()],
             new_homes: vec!["s".to_owned()],
         };
-        let flows = vec![flow];
+        let mut plan = Plan {
+            flows: vec![flow],
+            related: vec![Name::new("s", "parent")],
+            ..Plan::default()
+        };
+        plan.ties.triggers.push(Trigger {
+            name: "stamp".to_owned(),
+            ..Trigger::default()
+        });
         Self {
-            changes: Changes::new(&places, &flows, case, GtidSet::new(), Vec::new()),
-            flows,
+            changes: Changes::new(&places, &plan, case, GtidSet::new(), Vec::new()),
+            plan,
             count: 0,
         }
     }
@@ -85,7 +99,7 @@ impl Log {
         let length = 19 + head.len() + 8 + events.concat().len();
         let gtid = event(33, &[&head, &(length as u64).to_le_bytes()]);
         let mut all = [&gtid].into_iter().chain(events);
-        all.try_for_each(|it| self.changes.take(it, &self.flows))
+        all.try_for_each(|it| self.changes.take(it, &self.plan))
     }
 
     fn xa(&mut self, xid: &str, id: u8, is_one_phase: bool) {
@@ -151,6 +165,22 @@ fn ddl_on_a_workflows_tables_stops_the_workflow_unless_the_workflow_issued_it() 
         ("ANALYZE TABLE t", false),
         ("/*!80030 TRUNCATE t */", true),
         (&own, false),
+        ("ALTER TABLE parent ADD a INT FIRST", true),
+        ("TRUNCATE parent", false),
+        (
+            "CREATE TABLE sibling (p INT, FOREIGN KEY (p) REFERENCES parent (id))",
+            false,
+        ),
+        (
+            "/* vitrail workflow 8 internal */ ALTER TABLE parent DROP FOREIGN KEY a",
+            false,
+        ),
+        (
+            "/* vitrail workflow 8 internal */ RENAME TABLE parent TO hidden",
+            true,
+        ),
+        ("DROP TRIGGER IF EXISTS Stamp", true),
+        ("DROP TRIGGER other.stamp", false),
     ] {
         let mut log = Log::new();
         let outcome = log.commit(&[statement(sql)]);

@@ -3,7 +3,7 @@
 use vt_proto::{
     backups::DAY_MS,
     ids::KeyspaceName,
-    wire::{WorkflowReport, WorkflowRoute},
+    wire::{self, WorkflowReport, WorkflowRoute},
     workflow::{Kind, Phase, Workflow},
 };
 use vt_sql::{
@@ -14,14 +14,25 @@ use vt_sql::{
 use super::WorkflowKind;
 use crate::log::checks::{TEXT_BYTES_MAX, refuse};
 use crate::log::{refusal::Refusal, state::State};
-use crate::workflow::situation::{Decision, Situation};
+use crate::workflow::situation::{Decision, Situation, is_in_doubt};
 
-/// The workflow kind for an online schema change. The field is its ALTER TABLE statement.
-pub struct AlterTable<'a>(pub &'a str);
+/// The workflow kind for an online schema change.
+pub struct AlterTable<'a>(pub &'a wire::AlterTable);
+
+/// The tables that a schema change copies.
+pub fn altered_tables(change: &wire::AlterTable) -> Vec<String> {
+    let further = change.further_statements.iter();
+    let further = further.filter_map(|it| TableChange::parse(it, &LexOptions::default()));
+    Vec::from_iter(
+        [change.table.clone()]
+            .into_iter()
+            .chain(further.map(|it| it.table)),
+    )
+}
 
 impl WorkflowKind for AlterTable<'_> {
     fn accept(&self, _: &State, keyspace: &KeyspaceName) -> Result<Kind, Refusal> {
-        let statement = self.0;
+        let statement = &self.0.statement;
         if statement.len() > TEXT_BYTES_MAX {
             return refuse(format!(
                 "the statement has {} bytes, but the limit for an online schema change is {TEXT_BYTES_MAX}",
@@ -38,10 +49,10 @@ impl WorkflowKind for AlterTable<'_> {
         };
         vt_sql::check_change([statement], keyspace.as_str())
             .map_err(|error| Refusal::invalid(error.to_string()))?;
-        Ok(Kind::AlterTable {
+        Ok(Kind::AlterTable(wire::AlterTable {
             table: change.table,
-            statement: self.0.to_owned(),
-        })
+            ..self.0.clone()
+        }))
     }
 
     fn decide(&self, situation: Situation<'_>) -> Option<Decision> {
@@ -55,13 +66,20 @@ impl WorkflowKind for AlterTable<'_> {
     /// Routers refuse DDL on the table until the workflow has switched. Later DDL completes the workflow.
     fn routes(&self, _: &State, workflow: &Workflow) -> Vec<WorkflowRoute> {
         let holds = workflow.phase == Phase::Switching;
-        let guards = holds || !workflow.switched && workflow.phase != Phase::Cleaning;
-        Vec::from_iter(guards.then(|| WorkflowRoute {
+        let in_doubt = self.0.hides_tables && is_in_doubt(workflow);
+        if !holds && !in_doubt && (workflow.switched || workflow.phase == Phase::Cleaning) {
+            return Vec::new();
+        }
+        let route = |table| WorkflowRoute {
             name: workflow.name(),
-            table: workflow.table().unwrap_or_default().to_owned(),
+            table,
             holds,
+            in_doubt,
+            related_tables: self.0.related_tables.clone(),
+            hides_table: self.0.hides_tables,
             ..WorkflowRoute::default()
-        }))
+        };
+        altered_tables(self.0).into_iter().map(route).collect()
     }
 }
 
@@ -72,7 +90,9 @@ fn ends_way_back(situation: Situation<'_>, reports: &[&WorkflowReport]) -> Optio
         return None;
     }
     if reports.iter().any(|it| it.table_changed) {
-        return Some("its table has been changed again");
+        return Some(
+            "its table, or one that a foreign key connects with it, has been changed again",
+        );
     }
     let switched_ms = workflow.switches.last()?.time_ms;
     let is_old = situation.now.unix_ms.saturating_sub(switched_ms) >= DAY_MS;

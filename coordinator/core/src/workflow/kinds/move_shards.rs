@@ -9,6 +9,7 @@ use vt_proto::{
     gtid::GtidSet,
     ids::{KeyspaceName, ReplicaSetName},
     moves::{CloneStage, Method, Move},
+    report::DONOR_IS_BUSY,
     report::{Report, ThreadState},
     text::{bytes_text, version_text},
     topology::{FinishedEpoch, ReplicaSet, Shard},
@@ -328,6 +329,10 @@ impl<'a> Situation<'a> {
                     && it.lag_ms.is_some_and(|lag| lag < LAG_MS_MAX)
             });
             match &report.blocked {
+                Some(why) if why.contains(DONOR_IS_BUSY) => Some(format!(
+                    "{alias} waits for its turn to clone {}",
+                    moved.from
+                )),
                 Some(why) => Some(format!("{alias}: {why}")),
                 None if !has_base || report.awaits_copy => {
                     Some(format!("{alias} is cloning {}", moved.from))

@@ -36,8 +36,6 @@ const FOLLOW_TIMEOUT: Duration = Duration::from_secs(24 * 3_600);
 const OPEN_TIMEOUT: Duration = Duration::from_secs(120);
 /// The command stops waiting if a tablet reports an error for this long, as it is unlikely to recover by itself.
 const TROUBLE_TIME_MAX: Duration = Duration::from_secs(30);
-/// MySQL serves one CLONE at a time, and refuses the other tablets with this error. It only means that they must wait.
-const OTHER_COPY: &str = "Too many concurrent clone";
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
@@ -226,8 +224,9 @@ async fn until_following(
             return Ok(set);
         }
         let is_troubled = |it: &Tablet| {
-            it.trouble()
-                .is_some_and(|why| !why.contains(OTHER_COPY) && why.contains("error"))
+            it.trouble().is_some_and(|why| {
+                !why.contains(vt_proto::report::DONOR_IS_BUSY) && why.contains("error")
+            })
         };
         if !set.tablets.iter().any(is_troubled) {
             was_well = Instant::now();

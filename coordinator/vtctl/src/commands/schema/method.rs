@@ -4,7 +4,8 @@ use serde::Serialize;
 use tonic::transport::Channel;
 use vt_proto::{
     text::bytes_text,
-    wire::{PlanSchemaChangeRequest, SchemaChangeMethod as Method},
+    wire::{PlanSchemaChangeRequest, SchemaChangeMethod as Method, WorkflowCheckResult as Checked},
+    workflow::SMALL_ROWS_MAX,
 };
 use vt_sql::{
     LexOptions,
@@ -35,6 +36,8 @@ pub struct Plan {
     bytes: u64,
     /// Why the table cannot be copied.
     pub reason: Option<String>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    warnings: Vec<String>,
 }
 
 /// Whether the statement alters a table, so that the primaries must be asked how it can run.
@@ -54,8 +57,9 @@ pub async fn plan(
     keyspace: &str,
     before: &[String],
     statement: &str,
+    assumed_rows: Option<u64>,
 ) -> anyhow::Result<Plan> {
-    let mut checked = vt_proto::wire::WorkflowCheckResult::default();
+    let mut checked = Checked::default();
     let (mut for_workflow, mut unknown) = (statement.to_owned(), None);
     if alters_table(statement) {
         match AlterSettings::after(before) {
@@ -82,6 +86,9 @@ pub async fn plan(
             .pop()
             .unwrap_or_default();
     }
+    if let Some(rows) = assumed_rows.filter(|_| alters_table(statement)) {
+        assume(&mut checked, rows)?;
+    }
     if let Some(name) = unknown.filter(|_| checked.method() == Method::Online) {
         checked.set_method(Method::Blocking);
         checked.problems.push(unknown_setting(name));
@@ -94,8 +101,36 @@ pub async fn plan(
         for_workflow,
         rows: checked.rows,
         bytes: checked.bytes,
+        warnings: checked.warnings,
         reason: (method == Method::Blocking).then(|| checked.problems.join("; ")),
     })
+}
+
+/// Turns the primaries' answer into the one for a table with this many rows.
+fn assume(checked: &mut Checked, rows: u64) -> Result<(), Failure> {
+    if checked.method_if_large.is_none() {
+        let why = checked
+            .problems
+            .first()
+            .map_or("its agents or coordinators are too old", String::as_str);
+        return Err(Failure::new(
+            Kind::Failed,
+            format!("--rows cannot be applied: {why}"),
+        ));
+    }
+    let row_bytes = checked.bytes.checked_div(checked.rows).unwrap_or(0);
+    (checked.rows, checked.bytes) = (rows, rows.saturating_mul(row_bytes));
+    if rows > SMALL_ROWS_MAX {
+        checked.set_method(checked.method_if_large());
+    }
+    if checked.method() == Method::Online && (1..rows).contains(&checked.rows_max) {
+        checked.set_method(Method::Blocking);
+        checked.problems.push(format!(
+            "a table without a usable index can be copied only up to {} rows; add an index first",
+            checked.rows_max
+        ));
+    }
+    Ok(())
 }
 
 impl Plan {
@@ -146,9 +181,14 @@ impl Plan {
     fn explanation(&self) -> String {
         let size = format!("about {} rows, {}", self.rows, bytes_text(self.bytes));
         match self.method {
-            Method::Direct => "runs as it is, because it alters no large table".to_owned(),
+            Method::Direct => {
+                "runs as it is, because it rebuilds no large table under a lock".to_owned()
+            }
             Method::Instant | Method::Inplace => "changes only metadata".to_owned(),
-            Method::Online => format!("copies the table ({size}) while it is in use"),
+            Method::Online => {
+                let copies = format!("copies the table ({size}) while it is in use");
+                [vec![copies], self.warnings.clone()].concat().join("; ")
+            }
             Method::Blocking => format!(
                 "may block writes to the table ({size}): {}",
                 self.reason.as_deref().unwrap_or_default()

@@ -8,6 +8,7 @@ use super::Engine;
 use crate::apply::keys::{
     job::{CopyKind, Job},
     state::State,
+    ties,
 };
 use crate::error::{Error, Result};
 use crate::frame::session::Session;
@@ -66,7 +67,7 @@ impl<K: CopyKind> Engine<'_, K> {
             return Ok(());
         };
         match self
-            .read_snapshot(&mut session, job, side, &mut verifier)
+            .read_snapshot(&mut session, job, (side, state), &mut verifier)
             .await
         {
             Ok(true) => {}
@@ -95,10 +96,12 @@ impl<K: CopyKind> Engine<'_, K> {
         &mut self,
         session: &mut Session,
         job: &Job,
-        side: Side,
+        (side, state): (Side, &State),
         verifier: &mut Verifier,
     ) -> Result<bool> {
-        let mut plan = job.plan(self.kind, session, side).await?;
+        let ties = ties::read(session, &job.places, state).await?;
+        let mut plan = job.plan(self.kind, session, side, ties).await?;
+        verifier.cursor.skip_links(&plan.opposite);
         for flow in &mut plan.opposite {
             flow.keeps_extra = verifier.is_return;
         }
