@@ -122,17 +122,25 @@ def commits(output: str) -> Figures:
 
 def online_alter(output: str) -> Figures:
     table = [["way", "seconds", "until replicas have it", "p99 of a write, ms", "longest write, ms"]]
-    for way, seconds, p99, longest, catch_up in find(r"(\S.*?) +([\d.]+) +([\d.]+) +(\d+) +[\d.]+ +(-?\d+)", output):
-        times = [f"{float(seconds):.0f}", f"{float(seconds) + int(catch_up):.0f}"]
-        table.append([way, *(["", ""] if way == "no copy" else times), f"{float(p99):.0f}", longest])
-    ((count, median, most),) = find(r"longest write of each of (\d+) switches: median (\d+) ms, p99 (\d+) ms", output)
-    ((memory,),) = find(r"the engine's peak memory, .*: (\d+ MiB)", output)
-    more = [
-        ["what", "result"],
-        [f"longest write in each of {count} switches", f"median {median} ms, p99 {most} ms"],
-        ["the workflow's memory for a transaction that changes every row", memory],
+    ways = {}
+    for way, *numbers in find(r"(\S.*?) +([\d.]+) +([\d.]+) +([\d.]+) +(\d+)", output):
+        ways[way] = seconds, with_replicas, p99, longest = [float(it) for it in numbers]
+        times = ["", ""] if way in ("no copy", "Vitrail, pace normal") else [f"{seconds:.1f}", f"{with_replicas:.1f}"]
+        table.append([way, *times, f"{p99:.0f}", f"{longest:.0f}"])
+    fast, normal = ways["Vitrail, pace fast"], ways["Vitrail, pace normal"]
+    ((one, two),) = find(r"a copy that replicas skip: ([\d.]+) s with one worker, ([\d.]+) s with two", output)
+    goals = [
+        *([f"the copy at pace fast, beside {it}", "faster", yes_or_no(fast[1] < ways[it][1])] for it in ("INSERT ... SELECT", "pt-online-schema-change")),
+        ["the comparison's time", "<= 0.4 x the copy's", yes_or_no(ways["its comparison"][0] <= 0.4 * fast[1])],
+        ["the speed of two workers", ">= 1.6 x one's", yes_or_no(float(one) >= 1.6 * float(two))],
+        ["p99 of a write at pace normal", "<= 1.5 x the usual", yes_or_no(normal[2] <= 1.5 * ways["no copy"][2])],
+        ["longest write at pace normal", "<= 500 ms", yes_or_no(normal[3] <= 500)],
     ]
-    return Figures([table, more])
+    more = [["what", "result"], *map(list, find(r"((?:copied|a copy|longest write|the workflow's memory) .*?): (.*)", output))]
+    for (what, p99), limit in zip(find(r"longest write in each of \d+ (.*): .* p99 (\d+) ms", output), (130, 500, 1000), strict=True):
+        goals.append([f"longest write in {what.removeprefix('times ')}, p99", f"<= {limit} ms", yes_or_no(int(p99) <= limit)])
+    most = max(int(it) for (it,) in find(r"the workflow's memory .*: (\d+) MiB", output))
+    return Figures([table, more], [*goals, ["the workflow's memory", "<= 128 MiB", yes_or_no(most <= 128)]])
 
 
 def moves(output: str) -> Figures:

@@ -41,12 +41,18 @@ COMMIT, writes to two replica sets                     4.00 ms   8.00 ms   2.00 
 pause of a switchover under such commits             100.00 ms1300.00 ms  13.00  1.2
 """
 ONLINE_ALTER = """\
-838860 rows, 200 MiB
-                                  seconds  write p99 ms  longest ms    lag s  catch-up s
-no copy                              20.0          15.0         100      0.0          -0
-INSERT ... SELECT                    20.2          45.0        5000     16.0          17
-longest write of each of 50 switches: median 100 ms, p99 400 ms
-the engine's peak memory, after a transaction that changed every row: 40 MiB
+table of 200 MiB                  seconds  with replicas  write p99 ms  longest ms
+INSERT ... SELECT                    20.2           37.0          45.0        5000
+pt-online-schema-change              20.0           30.0          45.0        5000
+Vitrail, pace fast                   35.0           35.0          45.0         200
+its comparison                        4.0            4.0          20.0          30
+no copy                              30.0           30.0          15.0         100
+Vitrail, pace normal                 30.0           30.0          20.0         100
+longest write in each of 50 switches of one table: median 100 ms, p99 400 ms
+the workflow's memory after a transaction that changes every row: 40 MiB
+a copy that replicas skip: 20.0 s with one worker, 10.0 s with two
+longest write in each of 50 switches of a parent with 10 children: median 100 ms, p99 400 ms
+longest write in each of 10 times `back` of 9 tables in 16 shards: median 100 ms, p99 400 ms
 """
 MOVES = """\
 longest write of 10 x switch: median 100 ms, maximum 200 ms (goal: 500)
@@ -119,8 +125,9 @@ class Tables(unittest.TestCase):
         self.assertEqual([it[2] for it in figures.goals], ["yes", "no"])
 
     def test_workflows(self) -> None:
-        rows = tables.online_alter(ONLINE_ALTER).tables[0][1:]
-        self.assertEqual(rows, [["no copy", "", "", "15", "100"], ["INSERT ... SELECT", "20", "37", "45", "5000"]])
+        figures = tables.online_alter(ONLINE_ALTER)
+        self.assertEqual(figures.tables[0][1], ["INSERT ... SELECT", "20.2", "37.0", "45", "5000"])
+        self.assertEqual(" ".join(it[2] for it in figures.goals), "yes no yes yes yes yes no yes yes yes")
         self.assertEqual([it[2] for it in tables.moves(MOVES).goals], ["yes", "yes", "no"])
 
     def test_backup(self) -> None:
@@ -142,8 +149,7 @@ class Tables(unittest.TestCase):
         for part in self.parts():
             page = (REPOSITORY / "docs/performance" / part.page).read_text()
             self.assertIn("begin -->\nnew\n<!--", tables.with_block(page, part.block, "new\n"))
-            if part.read is not tables.online_alter:
-                tables.with_block(goals, part.block, "")
+            tables.with_block(goals, part.block, "")
 
     @staticmethod
     def parts() -> list:
