@@ -9,8 +9,8 @@ use vt_proto::wire::{AgentAnswer, AgentRequest, agent_request::What};
 use vt_router::{RouterHandle, elsewhere::Checker};
 
 use self::{
-    drop_schemas::SchemaDropper, inspection::Inspector, lost::LostFiles,
-    prepared::PreparedTransactions, workflow_check::WorkflowChecker,
+    close_databases::DatabaseCloser, drop_schemas::SchemaDropper, inspection::Inspector,
+    lost::LostFiles, prepared::PreparedTransactions, workflow_check::WorkflowChecker,
 };
 use crate::{
     config::Config,
@@ -19,6 +19,7 @@ use crate::{
     uplink::{RequestHandler, Stream, report::TaskChannels},
 };
 
+mod close_databases;
 mod drop_schemas;
 pub mod inspection;
 mod lost;
@@ -40,6 +41,7 @@ struct RouterHandlers {
 }
 
 struct TabletHandlers {
+    databases: DatabaseCloser,
     lost: LostFiles,
     prepared: PreparedTransactions,
     schemas: SchemaDropper,
@@ -62,6 +64,7 @@ impl Dispatcher {
                 definitions: it.checker(),
             }),
             tablet: config.tablet.is_some().then(|| TabletHandlers {
+                databases: DatabaseCloser::new(own_server(config)),
                 lost: LostFiles::new(layout.lost_dir()),
                 prepared: PreparedTransactions::new(layout.socket(), credentials.clone()),
                 schemas: SchemaDropper::new(layout.socket(), credentials.clone(), orders),
@@ -111,6 +114,9 @@ impl Dispatcher {
             }
             What::DropSchemas(it) => {
                 answer.dropped_schemas = Some(tablet?.schemas.drop_all(it).await?);
+            }
+            What::CloseDatabases(it) => {
+                answer.closed_databases = Some(tablet?.databases.close(it).await?);
             }
             // The leading coordinator handles these requests itself, so an agent refuses them.
             What::AlterVschema(_)

@@ -57,6 +57,7 @@ mod router_link;
 mod streams;
 mod users;
 mod views;
+mod ways_back;
 mod workflows;
 mod write;
 

@@ -91,6 +91,7 @@ words! {
         FollowBegun = "follow.begun",
         FollowForgotten = "follow.forgotten",
         FollowOpened = "follow.opened",
+        FollowWayBack = "follow.way_back",
         HoldBegun = "hold.begun",
         HoldEnded = "hold.ended",
         KeyspaceChanged = "keyspace.changed",

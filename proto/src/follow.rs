@@ -5,7 +5,7 @@ use std::fmt;
 
 use crate::{
     gtid::GtidSet,
-    ids::{KeyspaceName, ReplicaSetName},
+    ids::{KeyspaceName, ReplicaSetName, UserName},
     topology::Endpoint,
 };
 
@@ -110,6 +110,42 @@ impl Follow {
             ..self
         }
     }
+}
+
+/// The record that the old server replicates from a replica set after the cutover, so that applications can return.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct WayBack {
+    pub set: ReplicaSetName,
+    pub old_server: Endpoint,
+    /// The migration's account on the old server.
+    pub user: String,
+    pub tls: bool,
+    pub databases: Vec<KeyspaceName>,
+    /// The user as whom the old server reads the binary log from a router.
+    pub stream_user: UserName,
+    /// The replica set's transactions at the cutover.
+    pub opened_at: GtidSet,
+    /// Applications are returning, or have returned, so the databases are read-only in the replica set.
+    pub is_closed: bool,
+}
+
+impl WayBack {
+    /// The old server as host:port.
+    pub fn address(&self) -> String {
+        format!("{}:{}", self.old_server.host, self.old_server.port)
+    }
+}
+
+/// The query for each table of these keyspaces, with a checksum of its columns' names, types and collations.
+pub fn column_sums_query(databases: &[String]) -> String {
+    // The name of a keyspace needs no escaping.
+    format!(
+        "SELECT LOWER(CONCAT(table_schema, '.', table_name)), \
+         CAST(SUM(CRC32(CONCAT_WS(' ', ordinal_position, column_name, data_type, collation_name))) AS CHAR) \
+         FROM information_schema.columns JOIN information_schema.tables USING (table_schema, table_name) \
+         WHERE table_type = 'BASE TABLE' AND table_schema IN ('{}') GROUP BY 1",
+        databases.join("', '")
+    )
 }
 
 /// A tablet's progress in replicating from the external server.

@@ -49,6 +49,8 @@ pub struct KeyspaceRoute {
     pub workflows: Vec<WorkflowRoute>,
     /// The most recent cut-overs that moved shards of this keyspace to another replica set, oldest first.
     pub handovers: Vec<Handover>,
+    /// The shards before and after the most recent shardings, splits and merges, newest first.
+    pub layouts: Vec<crate::wire::LoggedLayout>,
     /// The most recent cut-over of a schema change or sharding workflow.
     pub last_switch: Option<crate::wire::WorkflowSwitch>,
     /// Copied from the keyspace's record.

@@ -265,7 +265,7 @@ pub enum Mark {
     Internal,
     /// The cut-over to a keyspace's new shards, or to a changed table that no single statement describes.
     Switch,
-    /// The cut-over to shards that have the same tables, and the same reference tables, as the old shards.
+    /// The cut-over to shards that have the same tables and lookups as the old shards.
     Split,
     /// The DDL unlocks the read-only copy of this schema that a shard move left, to drop it or move the shard back.
     OldCopy { schema: String },

@@ -1,4 +1,5 @@
-// Debezium's own engine and connector at a router: prints the id of each row of its snapshot and of its stream.
+// Debezium's own engine and connector at a router: prints the id of each row of its snapshot and of its stream, and
+// the name of the column after the id.
 // Arguments: port and user. The password is in MYSQL_PWD.
 import io.debezium.engine.DebeziumEngine;
 import io.debezium.engine.format.Json;
@@ -18,10 +19,10 @@ public class Debezium {
         "table.include.list=commerce.acknowledged_write", "snapshot.mode=initial", "snapshot.locking.mode=none"}) {
       settings.setProperty(pair.split("=", 2)[0], pair.split("=", 2)[1]);
     }
-    var row = Pattern.compile("\"after\":\\{\"id\":(\\d+)");
+    var row = Pattern.compile("\"after\":\\{\"id\":(\\d+),\"(\\w+)");
     DebeziumEngine.create(Json.class).using(settings).notifying(event -> {
       var found = row.matcher(String.valueOf(event.value()));
-      if (found.find()) System.out.println("row " + found.group(1));
+      if (found.find()) System.out.println("row " + found.group(1) + "\nthen " + found.group(2));
     }).using((success, message, error) -> {
       System.err.println(message);
       if (error != null) error.printStackTrace();

@@ -27,12 +27,13 @@ def position(cluster: Cluster, keyspace: str) -> str:
 
 
 @contextmanager
-def plain_server(cluster: Cluster, *settings: str) -> Iterator[str]:
-    """A mysqld outside the cluster, in the same time zone. Yields its socket, where root has no password."""
+def plain_server(cluster: Cluster, *settings: str, port: int = 0) -> Iterator[str]:
+    """A mysqld outside the cluster, in the same time zone, perhaps with a port. Yields its socket, where root has no password."""
     with tempfile.TemporaryDirectory(dir=cluster.folder) as folder:
         mysqld = [f"{os.environ['VT_MYSQL_PREFIX']}/bin/mysqld", "--no-defaults", "--user=root", f"--datadir={folder}/data", *settings]
         subprocess.run([*mysqld, "--initialize-insecure"], check=True, capture_output=True, timeout=120)
-        options = ["--skip-networking", "--loose-mysqlx=0", "--secure-file-priv=NULL", f"--socket={folder}/socket"]
+        network = [f"--port={port}", f"--bind-address={HOST}"] if port else ["--skip-networking"]
+        options = [*network, "--loose-mysqlx=0", "--secure-file-priv=NULL", f"--socket={folder}/socket"]
         with subprocess.Popen([*mysqld, *options], env={**os.environ, "TZ": TIME_ZONE}, stderr=subprocess.DEVNULL) as server:
             try:
 

@@ -26,7 +26,7 @@ pub use error::BackupError;
 pub use proof::{Prove, prove};
 pub use replay::replay;
 pub use restore::{Restore, Restored, restore};
-pub use rows::RowCopy;
+pub use rows::{RowCopy, Rows};
 pub use scratch::Mysqld;
 pub use server::{Server, executed_at_most};
 pub use take::{Pace, Take, take};

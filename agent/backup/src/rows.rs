@@ -34,6 +34,22 @@ struct Writer<'a> {
     progress: &'a Progress,
 }
 
+/// Which rows of a table are copied.
+#[derive(Clone, Copy)]
+pub struct Rows<'a> {
+    /// What follows the table's name in the SELECT: an index hint, and perhaps a WHERE clause.
+    pub clauses: &'a str,
+    /// Whether they replace the target's rows that have the same value in a unique key. Otherwise that is an error.
+    pub replace: bool,
+}
+
+impl Rows<'_> {
+    pub const ALL: Self = Self {
+        clauses: NOT_A_VIEW,
+        replace: false,
+    };
+}
+
 /// The copy of one table. Until it is done, the source's connection is in the middle of a result.
 pub struct RowCopy {
     from: Table,
@@ -53,6 +69,7 @@ impl RowCopy {
         (source, from): (&mut Connection, &Table),
         (target, to): (&mut Connection, &Table),
         columns: Vec<Column>,
+        rows: Rows<'_>,
     ) -> Result<Self> {
         let names: Vec<_> = columns.iter().map(|it| quoted_name(&it.name)).collect();
         let forms: Vec<_> = columns.iter().map(|it| Form::as_stored(&it.kind)).collect();
@@ -62,13 +79,14 @@ impl RowCopy {
         let limit = target
             .texts("SELECT @@max_allowed_packet", QUERY_TIME_MAX)
             .await?;
-        let select = format!("SELECT {} FROM {from} {NOT_A_VIEW}", list.join(", "));
+        let select = format!("SELECT {} FROM {from} {}", list.join(", "), rows.clauses);
+        let verb = if rows.replace { "REPLACE" } else { "INSERT" };
         within(STEP_TIME_MAX, source.begin_query(select.as_bytes())).await?;
         Ok(Self {
             from: from.clone(),
             columns,
             forms,
-            head: format!("INSERT INTO {to} ({}) VALUES ", names.join(", ")),
+            head: format!("{verb} INTO {to} ({}) VALUES ", names.join(", ")),
             packet_length_max: limit
                 .first()
                 .and_then(|[it]| it.parse().ok())

@@ -316,6 +316,10 @@ pub enum RouterError {
         "vitrail: a routing rule redirects table {0}, and cannot be applied to this statement; name the rule's target table, or send a single SELECT, INSERT, UPDATE or DELETE"
     )]
     Unroutable(String),
+    #[error(
+        "vitrail: a routing rule redirects table {0}, and matches that name only in UTF-8; connect with utf8mb4, or name the rule's target table"
+    )]
+    NameCharset(String),
     #[error("vitrail: KILL needs a literal connection id, as returned by CONNECTION_ID()")]
     KillExpression,
     #[error(
@@ -498,8 +502,8 @@ impl RouterError {
             Self::Deadlock => DEADLOCK,
             Self::VexplainElsewhere | Self::VexplainUnknown => error_code::NOT_SUPPORTED_YET,
             Self::NoKeyspace | Self::ModeInTransaction => error_code::NOT_SUPPORTED_YET,
+            Self::Unroutable(_) | Self::NameCharset(_) => error_code::NOT_SUPPORTED_YET,
             Self::SecondWriter { .. }
-            | Self::Unroutable(_)
             | Self::TypesTooLong(_)
             | Self::NotAmongSeveral
             | Self::VariableAmongSeveral

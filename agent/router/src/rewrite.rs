@@ -7,7 +7,10 @@ mod moving_tables;
 pub mod parameters;
 
 use vt_planner::metadata::{Fact, with_facts};
-use vt_sql::{Kind, Traits, ddl::defined_table};
+use vt_sql::{
+    Kind, Traits,
+    ddl::{decode, defined_table},
+};
 
 pub use self::information_schema::{Detour, INFORMATION_SCHEMA};
 use crate::admission::Admission;
@@ -133,6 +136,24 @@ impl Rewriter<'_> {
         }
     }
 
+    /// Refuses a table that has a rule, but whose name the session does not write in UTF-8: no rule would match it.
+    fn check_name_charset(&self, sql: &[u8], named: &[String]) -> Result<(), RouterError> {
+        if !self.worker.topology.has_rules() || sql.is_ascii() {
+            return Ok(());
+        }
+        let charset = self.state.charset();
+        if charset.starts_with("utf8") || charset == "binary" {
+            return Ok(());
+        }
+        let text = decode(sql, &charset);
+        let ready = self.worker.catalog.rules.of(self.worker.topology.load());
+        let (options, own) = (&self.state.common.lex, self.state.database_name());
+        match ready.suspect_outside_ascii(&text, options, own, named) {
+            Some(name) => Err(RouterError::NameCharset(name)),
+            None => Ok(()),
+        }
+    }
+
     /// Applies the routing rules. The user needs its rights at their targets, too.
     pub fn redirect(
         &self,
@@ -144,6 +165,7 @@ impl Rewriter<'_> {
         {
             self.check_unrouted(&text, &analysis.schemas)?;
         }
+        self.check_name_charset(sql, &analysis.schemas)?;
         if self.suspect(sql, &analysis.schemas).is_none() {
             return Ok(None);
         }

@@ -25,6 +25,8 @@ const TURN: Duration = Duration::from_secs(2);
 const DROP_LIMIT: Duration = Duration::from_secs(4);
 /// MySQL's ER_LOCK_WAIT_TIMEOUT.
 const LOCK_WAIT_TIMEOUT: u16 = 1205;
+/// MySQL's ER_SCHEMA_READ_ONLY.
+const SCHEMA_READ_ONLY: u16 = 3989;
 
 pub struct SchemaDropper {
     socket: PathBuf,
@@ -83,6 +85,12 @@ impl SchemaDropper {
                 Ok(()) => {
                     tracing::info!(schema, "dropped the schema of a deleted keyspace");
                     dropped.push(left.remove(0));
+                    continue;
+                }
+                // Its applications have returned to their old server.
+                Err(error) if error.code() == Some(SCHEMA_READ_ONLY) => {
+                    let opening = format!("ALTER SCHEMA `{schema}` READ ONLY = 0");
+                    conn.execute_within(&opening, DROP_LIMIT).await?;
                     continue;
                 }
                 Err(AdminError::Late { .. }) => "DROP DATABASE is still running",

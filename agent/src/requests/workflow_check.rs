@@ -2,10 +2,9 @@
 
 use std::time::Duration;
 
+use tokio::sync::Semaphore;
 use vt_backup::Server;
 use vt_proto::wire::{WorkflowCheck, WorkflowCheckResult};
-
-use super::queue::Queue;
 
 /// The timeout of a workflow check. The coordinator waits a little longer for the answer.
 const CHECK_TIME_MAX: Duration = Duration::from_secs(90);
@@ -13,23 +12,23 @@ const CHECKS_MAX: usize = 16;
 
 pub struct WorkflowChecker {
     server: Server,
-    /// Workflow checks run one at a time, because they share a scratch schema.
-    queue: Queue,
+    /// Checks run at the same time, so that a quick schema change does not wait for the check of a large one.
+    places: Semaphore,
 }
 
 impl WorkflowChecker {
     pub fn new(server: Server) -> Self {
-        let refusal = "too many checks of tables are waiting: try again";
-        let queue = Queue::new(CHECKS_MAX, refusal);
-        Self { server, queue }
+        let places = Semaphore::new(CHECKS_MAX);
+        Self { server, places }
     }
 
     pub async fn check(&self, request: &WorkflowCheck) -> Result<WorkflowCheckResult, String> {
         let order = request.order.clone().unwrap_or_default();
-        let checking = self
-            .queue
-            .run(Box::pin(vt_workflow::check(&self.server, &order)));
+        let _place = (self.places.try_acquire())
+            .map_err(|_| "too many checks of tables are running: try again")?;
+        let checking = Box::pin(vt_workflow::check(&self.server, &order));
         let checked = tokio::time::timeout(CHECK_TIME_MAX, checking).await;
-        checked.map_err(|_| "checking the tables took too long: try again")?
+        let checked = checked.map_err(|_| "checking the tables took too long: try again")?;
+        checked.map_err(|error| error.to_string())
     }
 }

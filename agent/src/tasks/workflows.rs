@@ -108,9 +108,8 @@ impl Workflows {
             .replica_set(&desired.replica_set)
             .into_iter()
             .flat_map(|it| &it.replicas);
-        let lags = replicas
-            .filter(|it| it.healthy && it.kind == TabletKind::Replica)
-            .filter_map(|it| it.lag_ms);
+        let replicas = replicas.filter(|it| it.healthy && it.kind == TabletKind::Replica);
+        let lags = replicas.clone().filter_map(|it| it.lag_ms);
         let replica_lag_ms = lags.max().unwrap_or(0);
         for (id, order) in orders {
             let peer = peer_of(order, &routing);
@@ -119,6 +118,7 @@ impl Workflows {
                 peer_port: peer.map_or(0, |it| it.port.into()),
                 order: Some(order.clone()),
                 replica_lag_ms,
+                replicas: replicas.clone().map(|it| it.mysql.clone().into()).collect(),
             };
             let Some(known) = running.get(&id) else {
                 tracing::info!(workflow = id, "running a workflow");
@@ -141,7 +141,7 @@ impl Workflows {
 }
 
 /// Whether mysqld is running but did not answer. Its workflows then continue until the coordinator withdraws them,
-/// because stopping them would restart a comparison or a move's copy from the beginning.
+/// because stopping them would restart a comparison from the beginning.
 fn has_missed_probe(report: &Report) -> bool {
     let is_down = matches!(
         report.mysqld,

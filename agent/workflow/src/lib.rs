@@ -3,7 +3,7 @@
 //!
 //! From the top; each module imports only those below it:
 //!
-//! - `kinds`: one file for each kind of workflow.
+//! - `kinds`: one file for each kind of workflow. `way_back` closes databases for the return to an old server.
 //! - `apply`: the two ways to keep a copy current, by keys and by events. `replicas` compares a replica with its primary.
 //! - `frame`: what all workflows share.
 //! - `plan`: decides and builds SQL without I/O.
@@ -14,7 +14,9 @@ mod frame;
 mod kinds;
 mod plan;
 pub mod replicas;
+mod way_back;
 
+pub use self::way_back::close_databases;
 pub use apply::events::usage::Meter;
 pub use error::Error;
 pub use frame::process::{Peer, Process};

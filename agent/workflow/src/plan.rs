@@ -1,6 +1,7 @@
 //! Plans which rows a workflow copies to which tables, and builds the SQL. Nothing here does I/O or reads a clock.
 
 pub mod alter;
+pub mod backlog;
 pub mod cascades;
 pub mod changes;
 pub mod duplicates;
@@ -16,6 +17,7 @@ pub mod places;
 pub mod programs;
 pub mod replay;
 pub mod resume;
+pub mod reverse;
 pub mod shard;
 pub mod table;
 pub mod throttle;

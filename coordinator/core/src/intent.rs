@@ -55,6 +55,7 @@ mod tablets;
 mod transaction_mode;
 mod users;
 mod vschema;
+pub mod ways_back;
 pub mod workflows;
 
 pub use crate::log::checks::{TEXT_BYTES_MAX, known_keyspace};

@@ -15,6 +15,6 @@ mod view;
 
 pub use self::kinds::judge;
 pub use self::records::{changes, decide, event, order, orders};
-pub use self::routes::{last_switch, newest_handovers, routes, routing_rules};
+pub use self::routes::{last_switch, newest_handovers, newest_layouts, routes, routing_rules};
 pub use self::situation::{Situation, is_in_doubt, lacks_room, sets, unfinished};
 pub use self::view::{find, shard_usage, view};

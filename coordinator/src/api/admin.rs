@@ -29,7 +29,7 @@ use super::{
     leftover_tables, lost, prepared,
     routers::Routers,
     streams::Streams,
-    users, viewers, views,
+    users, viewers, views, ways_back,
     write::{CONFLICTS_MAX, Written, answer, write},
 };
 use crate::node::{Handle, NodeStatus};
@@ -235,6 +235,14 @@ impl wire::admin_server::Admin for Admin {
         };
         let written = self.write(request.request_id, make).await?;
         answer(written).inspect(|_| self.streams.passwords.forget(&ended))
+    }
+
+    async fn change_way_back(
+        &self,
+        request: Request<wire::ChangeWayBackRequest>,
+    ) -> Result<Response<wire::ChangeWayBackResponse>, Status> {
+        let changed = ways_back::change(&self.node, &self.streams, caller::take(request));
+        changed.await.map(Response::new)
     }
 
     async fn list_tablets(

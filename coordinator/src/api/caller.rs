@@ -181,6 +181,7 @@ subjects! {
     DeleteKeyspaceRequest: "keyspace" name request_id;
     PurgeKeyspaceRequest: "keyspace" name request_id;
     ListReplicaSetsRequest: "replica-set" name;
+    ChangeWayBackRequest: "replica-set" replica_set request_id;
     EndFollowingRequest: "replica-set" replica_set request_id;
     ListTabletsRequest: "tablet" alias;
     DeleteReplicaSetRequest: "replica-set" replica_set request_id;

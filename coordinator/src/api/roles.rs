@@ -49,6 +49,7 @@ pub const TABLE: &[(&str, Right)] = &[
     ("vitrail.v1.Admin/ListReplicaSets", Right::Read),
     ("vitrail.v1.Admin/FollowServer", Right::Write),
     ("vitrail.v1.Admin/EndFollowing", Right::Write),
+    ("vitrail.v1.Admin/ChangeWayBack", Right::Write),
     ("vitrail.v1.Admin/ListTablets", Right::Read),
     ("vitrail.v1.Admin/Switchover", Right::Write),
     ("vitrail.v1.Admin/SetDrained", Right::Write),

@@ -76,6 +76,11 @@ fn replica_set(core: &Core, now: Now, set: &Versioned<ReplicaSet>) -> wire::Repl
     wire::ReplicaSetView {
         in_the_way: follow.map_or(Vec::new(), |it| core.leader_view(now).in_the_way(it)),
         follow: follow.map(|it| it.clone().without_password().into()),
+        way_back: core
+            .state()
+            .ways_back
+            .get(&record.name)
+            .map(|it| it.value.clone().into()),
         replica_set: Some(record.clone().into()),
         revision: set.revision.0,
         serving: record.primary.as_ref().is_some_and(serves),

@@ -287,6 +287,28 @@ impl Workflows {
         .await
     }
 
+    /// Adds a problem if the old server of a migration would get other tables from a schema change.
+    async fn check_way_back(
+        &self,
+        keyspace: &KeyspaceName,
+        checked: &mut Checked,
+    ) -> Result<(), Status> {
+        if checked.replica_problem.is_empty() {
+            return Ok(());
+        }
+        let (keyspace, what) = (
+            keyspace.clone(),
+            format!("this change ({})", checked.replica_problem),
+        );
+        let refusal = self.read(move |core, _| {
+            Ok(intent::ways_back::check_replicable(core.state(), &keyspace, &what).err())
+        });
+        checked
+            .problems
+            .extend(refusal.await?.map(|it| it.to_string()));
+        Ok(())
+    }
+
     /// Has routers and primaries check a new workflow. For a move, it also sets the method that they allow.
     async fn check_kind(
         &self,
@@ -296,6 +318,7 @@ impl Workflows {
     ) -> Result<Checked, Status> {
         if let Kind::AlterTable(alter) = kind {
             let mut checked = self.check(asked, true).await?;
+            self.check_way_back(&drafted.keyspace, &mut checked).await?;
             let statement = std::mem::take(&mut alter.statement);
             *alter = checked.alter_table.take().unwrap_or_default();
             alter.statement = statement;

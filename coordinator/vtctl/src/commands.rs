@@ -160,7 +160,7 @@ pub async fn run(command: Command, global: &Global) -> anyhow::Result<()> {
         Command::Doctor(arguments) => doctor::run(arguments, global).await,
         Command::Hold(arguments) => hold::run(arguments, global).await,
         Command::SupportBundle(arguments) => support_bundle::run(arguments, global).await,
-        Command::Top => top::run(global).await,
+        Command::Top => Box::pin(top::run(global)).await,
         Command::Console(arguments) => console::run(arguments, global).await,
         Command::Certificate(command) => certificate::run(command, global).await,
         Command::Local(command) => local::run(command, global).await,

@@ -17,7 +17,7 @@ pub const FORMAT: &str = "vitrail-topology-1";
 pub const FORMAT_WITH_BACKUPS: &str = "vitrail-topology-2";
 /// The format of a document that has workflows.
 pub const FORMAT_WITH_WORKFLOWS: &str = "vitrail-topology-3";
-/// The format of a document that has revocations or table-level rights.
+/// The format of a document that has revocations, table-level rights or a way back to an old server.
 pub const FORMAT_WITH_REVOCATIONS: &str = "vitrail-topology-4";
 
 /// All records of a cluster at one revision.
@@ -63,6 +63,9 @@ pub struct Topology {
     pub follows: BTreeMap<String, String>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub revocations: Vec<Revocation>,
+    /// The old servers that replicate from replica sets after a migration, as host:port.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub ways_back: BTreeMap<String, String>,
 }
 
 /// A user. There is no password, because the coordinators never export one.
@@ -244,7 +247,10 @@ impl Topology {
             FORMAT_WITH_WORKFLOWS.clone_into(&mut topology.format);
         }
         let mut places = topology.users.values().flat_map(|it| it.grants.keys());
-        if !topology.revocations.is_empty() || places.any(|it| it.contains('.')) {
+        if !topology.revocations.is_empty()
+            || !topology.ways_back.is_empty()
+            || places.any(|it| it.contains('.'))
+        {
             FORMAT_WITH_REVOCATIONS.clone_into(&mut topology.format);
         }
         topology
@@ -299,6 +305,10 @@ impl Topology {
                 let wire::Endpoint { host, port } = it.source.unwrap_or_default();
                 self.follows
                     .insert(it.replica_set, format!("{host}:{port}"));
+            }
+            Value::WayBack(it) => {
+                let server = endpoint(it.old_server).unwrap_or_default();
+                self.ways_back.insert(it.replica_set, server);
             }
             Value::Workflow(it) => self.workflows.push(it.into()),
             Value::Revocation(it) => self.revocations.push(it),

@@ -4,7 +4,7 @@ use std::fmt;
 
 use super::{ConvertError, field::Field, parse};
 use crate::{
-    follow::{Follow, Followed, Password, Position},
+    follow::{Follow, Followed, Password, Position, WayBack},
     gtid::GtidSource,
     wire,
 };
@@ -19,6 +19,9 @@ messages! {
     Follow {
         id with uuid, replica_set as set, source, user, password, tls, databases, dump, loaded,
         base,
+    }
+    WayBack {
+        replica_set as set, old_server, user, tls, databases, stream_user, opened_at, is_closed,
     }
 }
 

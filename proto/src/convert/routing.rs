@@ -67,7 +67,7 @@ messages! {
         users, removed_users, revoked,
     }
     KeyspaceRoute {
-        name, shards, vschema, routing_rules, workflows, last_switch, handovers, online_ddl,
+        name, shards, vschema, routing_rules, workflows, last_switch, handovers, layouts, online_ddl,
         transaction_mode,
     }
     ShardRoute { schema with not_empty, range, replica_set }
@@ -82,7 +82,11 @@ messages! {
 }
 
 enumeration!(ServingState { Serving, Moving, Slowed } else MISSING);
-unchanged!(wire::WorkflowRoute, wire::WorkflowSwitch);
+unchanged!(
+    wire::LoggedLayout,
+    wire::WorkflowRoute,
+    wire::WorkflowSwitch
+);
 field!(
     Arc<[String]>,
     wire::RevokedIds,
@@ -273,6 +277,7 @@ mod tests {
                 online_ddl: true,
                 transaction_mode: None,
                 handovers: Vec::new(),
+                layouts: Vec::new(),
             })],
             revoked: ["0f".repeat(16)].into(),
             users: vec![Arc::new(User {

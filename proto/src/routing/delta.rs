@@ -251,6 +251,7 @@ mod tests {
                 online_ddl: false,
                 transaction_mode: None,
                 handovers: Vec::new(),
+                layouts: Vec::new(),
                 workflows: Vec::new(),
             })
         };

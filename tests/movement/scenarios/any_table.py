@@ -152,8 +152,8 @@ def several_workers_copy_through_kills_and_moving_unique_values(stage: Stage) ->
                 until("two workers have committed", lambda admin=admin, sql=open_round: admin.value(sql), pause=0.002)
             kill(pids)
             if victim == "engine":
-                until("a new engine runs", lambda pids=pids: cluster.victims("engine") != pids)
-                time.sleep(0.5)
+                with cluster.admin() as admin:
+                    until("a new engine has undone the round", lambda admin=admin, sql=open_round: not admin.value(sql), pause=0.002)
         cluster.heal()
         workflow.wait("ready")
         workflow.switch_and_complete()

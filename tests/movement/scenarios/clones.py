@@ -13,6 +13,7 @@ from ..shop import Shop
 from ..stage import Stage, scenario
 from ..workflow import Move
 from ..writers import COLUMNS
+from .streams import Consumer
 
 OBJECTS = (
     "CREATE TABLE trail (id BIGINT AUTO_INCREMENT PRIMARY KEY, serial BIGINT)",
@@ -53,6 +54,12 @@ def a_clone_brings_stored_programs_and_prepared_transactions(stage: Stage) -> No
     equal(stage.application(shop.name).value("CALL surplus()"), 0, "rows of the trigger beyond those of its table")
     shop.check_places()
     neighbour.check_places()
+    # Routers forget the move with its keyspace, but the new replica set still has the old one's server in its GTID set.
+    cluster.vtctl("keyspace", "delete", shop.name, "--force")
+    spread = stage.keyspace("--sharded", "--shards=2", f"--replica-set={MAIN}", f"--replica-set={SECOND}")
+    consumer = Consumer(stage, f"{spread}@keyspace", "*")
+    consumer.position.append(stage.admin(cluster.primary(SECOND)).value("SELECT @@GLOBAL.gtid_executed"))
+    equal(consumer.read(), "", "the error of a stream from both replica sets")
 
 
 @scenario(86, own_cluster=(2, 3))

@@ -1,15 +1,19 @@
 """Clients of the binary log read across workflows."""
 
+import itertools
+import json
 import os
 import re
 import subprocess
 from pathlib import Path
 
-from ..cluster import kill
+from ..cluster import MAIN, SECOND, kill
+from ..copies import catch_up, plain_replica, position
 from ..expect import PATIENCE_SECONDS, contains, equal, expect, same_rows, until
 from ..session import HOST
 from ..shop import Shop
-from ..stage import SERIALS, Stage, scenario
+from ..stage import SERIALS, Stage, scenario, vschema_of
+from ..twins import definition
 
 GTID = r"[0-9a-f-]{36}:\d+"
 
@@ -81,3 +85,71 @@ def a_consumer_with_rights_in_one_keyspace_is_refused(stage: Stage) -> None:
     other.run(other.change(100, n=1))
     contains(consumer.read(), "lacks the right read,stream")
     expect("###" not in consumer.text, f"the stream has rows: {consumer.text[-2000:]}")
+
+
+@scenario(235)
+def a_stream_of_two_replica_sets_has_one_alter_between_the_rows(stage: Stage) -> None:
+    cluster, numbers = stage.cluster, itertools.count()
+    name = stage.keyspace("--sharded", "--shards=2", f"--replica-set={MAIN}", f"--replica-set={SECOND}")
+    cluster.vtctl("vschema", "apply", "--keyspace", name, "-", stdin=json.dumps(vschema_of(t=("id", "hash"))))
+    session, columns = stage.application(name), "id INT PRIMARY KEY, n INT, KEY (n)"
+    session.run(f"CREATE TABLE t ({columns})")
+    homes = [(it["replica_set"], f"{name}${it['range'].replace('-', '_')}") for it in cluster.vtctl("shard", "list", name)]
+    # The id 1 lies in the first shard, and 4 in the second.
+    session.run("INSERT INTO t VALUES (1, 0), (4, 0)")
+
+    def switch(command: str, late: int) -> None:
+        """One replica set switches late, and meanwhile both get writes."""
+        with cluster.admin(cluster.primary(homes[late][0])) as blocker, cluster.admin(cluster.primary(homes[1 - late][0])) as early:
+            before = definition(early, homes[1 - late][1], "t")
+            blocker.run("BEGIN", f"SELECT * FROM `{homes[late][1]}`.t FOR UPDATE")
+            workflow.do(command, "--no-wait")
+            until("one replica set has switched", lambda: definition(early, homes[1 - late][1], "t") != before)
+            for server, (_, schema) in ((early, homes[1 - late]), (blocker, homes[late])):
+                server.run(f"UPDATE `{schema}`.t SET n = {next(numbers)} + n + 1", "COMMIT")
+        workflow.wait("switched" if command == "switch" else "ready")
+        session.run("UPDATE t SET n = n + 1")
+
+    with plain_replica(cluster, name, is_of_keyspace=True) as replica:
+        replica.run("STOP REPLICA", f"CREATE DATABASE {name}", f"CREATE TABLE {name}.t ({columns})", f"INSERT INTO {name}.t VALUES (1, 0), (4, 0)")
+        replica.run("START REPLICA")
+        consumer, start = Consumer(stage, f"{name}@keyspace", "*"), [position(cluster, name).replace("\n", "")]
+        workflow = stage.alter(name, "t", "ADD note VARCHAR(9) DEFAULT 'new' FIRST, MODIFY n BIGINT", (MAIN, SECOND))
+        workflow.wait("ready")
+        for command, late in (("switch", 0), ("back", 1), ("switch", 1)):
+            switch(command, late)
+            catch_up(cluster, replica, (MAIN, SECOND))
+            same_rows(replica.rows(f"SELECT * FROM {name}.t"), session.rows("SELECT * FROM t"), f"the replica's rows after {command}")
+            equal(definition(replica, name, "t"), definition(stage.admin(cluster.primary(homes[0][0])), homes[0][1], "t"), "its definition")
+        workflow.finish("complete")
+
+    def changes_after(gtids: list[str]) -> list[tuple[str, list[str]]]:
+        consumer.position, consumer.text = list(gtids), ""
+        equal(consumer.read(), "", "the consumer's error")
+        parts = re.split(f"GTID_NEXT= '({GTID})'", consumer.text)
+        return [(gtid, re.findall(r"(?m)^(?:###.*|ALTER TABLE.*)", text)) for gtid, text in zip(parts[1::2], parts[2::2], strict=True)]
+
+    whole = changes_after(start)
+    alters = [at for at, (_, lines) in enumerate(whole) if "ALTER" in "".join(lines)]
+    equal(len(alters), 3, "the number of ALTERs")
+    for end in (at + step for at in alters for step in (0, 1, 2)):
+        rest = changes_after(start + [gtid for gtid, _ in whole[:end]])
+        equal([it for it in rest if it[1]], [it for it in whole[end:] if it[1]], f"the changes after a new connection at transaction {end}")
+
+
+@scenario(238)
+def a_late_consumer_gets_each_change_of_former_reference_tables_once(stage: Stage) -> None:
+    name, numbers = stage.keyspace(), itertools.count(1)
+    session = stage.application(name)
+    session.run("CREATE TABLE One (id INT PRIMARY KEY)", "CREATE TABLE other (id INT PRIMARY KEY)")
+    consumer = Consumer(stage, f"{name}@keyspace", "*")
+    for sharded, reference in (("One", "other"), ("other", "One")):
+        vschema = vschema_of(**{sharded: ("id", "hash")})
+        vschema["tables"][reference] = {"type": "reference"}
+        workflow = stage.shard(name, vschema)
+        for command in ("switch", "back", "switch", "complete"):
+            workflow.do(command)
+            for table in ("One", "other"):
+                session.run(f"INSERT INTO {table} VALUES {', '.join(f'({next(numbers)})' for _ in range(8))}")
+    equal(consumer.read(), "", "the consumer's error")
+    same_rows([(int(it),) for it in re.findall(r"### +@1=(\d+)", consumer.text)], [(it,) for it in range(1, next(numbers))], "the inserts")

@@ -221,33 +221,9 @@ async fn debezium_takes_its_snapshot_and_follows_through_a_failover() -> anyhow:
 #[ignore = "make long SUITE=streams"]
 async fn debezium_keeps_streaming_a_keyspace_while_it_is_sharded_and_moved() -> anyhow::Result<()> {
     on_a_cluster(async |cluster| {
-        let login = user(cluster, "cdc", &format!("read,stream:{KEYSPACE}")).await?;
-        let before = writers(cluster).await?.finish().await;
+        let (mut debezium, writing) = debezium_at_shards(cluster).await?;
         let workflow =
             async |verb: &str| ask(cluster, &format!("workflow {verb} {KEYSPACE}"), &[]).await;
-        let file = cluster.dir().join("vschema.json");
-        let by_id = serde_json::json!({"column_vindexes": [{"column": "id", "name": "hash"}]});
-        let vschema = serde_json::json!({
-            "sharded": true,
-            "vindexes": {"hash": {"type": "hash"}},
-            "tables": {"acknowledged_write": by_id},
-        });
-        std::fs::write(&file, vschema.to_string())?;
-        let shard = format!(
-            "keyspace shard {KEYSPACE} --shards 4 --switch --vschema {}",
-            file.display()
-        );
-        ask(cluster, &shard, &[]).await?;
-        workflow("complete").await?;
-        cluster
-            .vtctl_within(&["local", "up", "--replica-sets", "2"], 4 * PATIENCE)
-            .await?;
-
-        let mut debezium =
-            StreamClient::debezium(cluster, &login, &format!("{KEYSPACE}@keyspace"))?;
-        debezium.gets(&before).await?;
-        let writing = writers(cluster).await?;
-        writing.slow_down();
         // The first shard moves by a clone, and the remaining one by a copy.
         for (shards, verbs) in [
             ("80-", &["back", "switch", "complete"][..]),
@@ -271,6 +247,72 @@ async fn debezium_keeps_streaming_a_keyspace_while_it_is_sharded_and_moved() -> 
         debezium.gets(&writing.finish().await).await
     })
     .await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "make long SUITE=streams"]
+async fn debezium_gets_each_change_once_through_a_split_and_an_alter_on_two_replica_sets()
+-> anyhow::Result<()> {
+    on_a_cluster(async |cluster| {
+        let (mut debezium, writing) = debezium_at_shards(cluster).await?;
+        let vtctl = async |command: &str, rest: &[&str]| {
+            let words = [&Vec::from_iter(command.split(' ')), rest].concat();
+            cluster.vtctl_within(&words, 4 * PATIENCE).await?;
+            more_writes(&writing).await
+        };
+        vtctl(&format!("shard move {KEYSPACE}/80- --to second"), &[]).await?;
+        vtctl("workflow complete", &[KEYSPACE]).await?;
+        vtctl(&format!("shard split {KEYSPACE}/-40 --parts 2"), &[]).await?;
+        vtctl("workflow complete", &[KEYSPACE]).await?;
+        debezium.gets(&writing.so_far()).await?;
+        let alter = "ALTER TABLE acknowledged_write ADD note INT NOT NULL DEFAULT 7 AFTER id";
+        vtctl(
+            "schema apply --postpone --sql",
+            &[alter, "--keyspace", KEYSPACE],
+        )
+        .await?;
+        for verb in ["switch", "back", "switch", "complete"] {
+            let name = format!("{KEYSPACE}.acknowledged_write");
+            vtctl("workflow", &[verb, &name]).await?;
+        }
+        debezium.gets(&writing.finish().await).await?;
+        let text = debezium.text()?;
+        let mut columns = Vec::from_iter(text.lines().filter_map(|it| it.strip_prefix("then ")));
+        columns.dedup();
+        let expected = ["payload", "note", "payload", "note"];
+        ensure!(columns == expected, "the second column was {columns:?}");
+        Ok(())
+    })
+    .await
+}
+
+/// Gives the keyspace four shards and the cluster a second replica set, and starts Debezium and writers.
+async fn debezium_at_shards(cluster: &LocalCluster) -> anyhow::Result<(StreamClient, Writers)> {
+    let login = user(cluster, "cdc", &format!("read,stream:{KEYSPACE}")).await?;
+    let before = writers(cluster).await?.finish().await;
+    let file = cluster.dir().join("vschema.json");
+    let by_id = serde_json::json!({"column_vindexes": [{"column": "id", "name": "hash"}]});
+    let vschema = serde_json::json!({
+        "sharded": true,
+        "vindexes": {"hash": {"type": "hash"}},
+        "tables": {"acknowledged_write": by_id},
+    });
+    std::fs::write(&file, vschema.to_string())?;
+    let shard = format!(
+        "keyspace shard {KEYSPACE} --shards 4 --switch --vschema {}",
+        file.display()
+    );
+    ask(cluster, &shard, &[]).await?;
+    ask(cluster, "workflow complete", &[KEYSPACE]).await?;
+    cluster
+        .vtctl_within(&["local", "up", "--replica-sets", "2"], 4 * PATIENCE)
+        .await?;
+
+    let mut debezium = StreamClient::debezium(cluster, &login, &format!("{KEYSPACE}@keyspace"))?;
+    debezium.gets(&before).await?;
+    let writing = writers(cluster).await?;
+    writing.slow_down();
+    Ok((debezium, writing))
 }
 
 /// Writes with XA transactions, as the participants of atomic commits do.

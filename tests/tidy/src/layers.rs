@@ -99,7 +99,7 @@ pub const LAYERS: &[Layers] = &[
     Layers {
         source: "agent/workflow/src",
         groups: &[
-            &["kinds"],
+            &["kinds", "way_back"],
             &["apply", "replicas"],
             &["frame"],
             &["plan"],

@@ -9,7 +9,7 @@ use vt_store::Progress;
 use crate::{
     definition,
     error::{BackupError, Result},
-    rows::{RowCopy, STEP_TIME_MAX},
+    rows::{RowCopy, Rows, STEP_TIME_MAX},
     server::Queries as _,
     tables::{Column, Digest, NEUTRAL_SESSION, Table},
 };
@@ -88,7 +88,7 @@ impl TableCopy<'_> {
             self.live.run("SET time_zone = @@GLOBAL.time_zone").await?;
         }
         let (source, target) = ((&mut *self.scratch, self.from), (&mut *self.live, self.to));
-        let mut copy = RowCopy::begin(source, target, columns.to_vec()).await?;
+        let mut copy = RowCopy::begin(source, target, columns.to_vec(), Rows::ALL).await?;
         copy.has_other_zone = in_server_zone;
         let mut fits = true;
         while fits && !copy.is_done {

@@ -104,4 +104,24 @@ impl CompiledRules {
         });
         found.map(|it| String::from_utf8_lossy(&it).into_owned())
     }
+
+    /// A table with a rule that a name outside ASCII may mean. `sql` is a result of [`vt_sql::ddl::decode`].
+    pub fn suspect_outside_ascii(
+        &self,
+        sql: &str,
+        options: &LexOptions,
+        own: &str,
+        named: &[String],
+    ) -> Option<String> {
+        let names = Lexer::new(sql.as_bytes(), options).filter(|it| it.kind.is_name());
+        let names = names.map(|it| it.span.name_of(sql.as_bytes()));
+        names.filter(|it| !it.is_ascii()).find_map(|name| {
+            let written = String::from_utf8_lossy(&name);
+            let ruled = self.redirected.iter();
+            let ruled = ruled
+                .filter(|(_, all)| all.contains(own) || named.iter().any(|it| all.contains(it)));
+            let mut tables = ruled.map(|it| String::from_utf8_lossy(it.0).into_owned());
+            tables.find(|it| vt_sql::ddl::NameCase::Sensitive.may_mean(&written, it))
+        })
+    }
 }

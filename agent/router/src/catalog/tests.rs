@@ -21,6 +21,7 @@ fn shop(sets: [&str; 2]) -> Arc<KeyspaceRoute> {
         routing_rules: None,
         workflows: Vec::new(),
         handovers: Vec::new(),
+        layouts: Vec::new(),
         last_switch: None,
         online_ddl: false,
         transaction_mode: None,

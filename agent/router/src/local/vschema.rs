@@ -131,6 +131,7 @@ mod tests {
                 online_ddl: false,
                 transaction_mode: None,
                 handovers: Vec::new(),
+                layouts: Vec::new(),
                 workflows: Vec::new(),
             })
         };

@@ -139,6 +139,9 @@ impl Feed {
             }
             return self.take_of_workflow(&found, event.clone(), user);
         }
+        if self.is_internal_ddl(&found) {
+            return self.replace_transaction(Some(Mark::Internal), event, user);
+        }
         if !may_stream(user, None) {
             check_schemas(&found, &event, user)?;
         }
@@ -179,6 +182,18 @@ impl Feed {
             }
         }
         Ok(())
+    }
+
+    /// Whether the event is DDL on the agents' own schema, which a replica would need a filter for.
+    fn is_internal_ddl(&self, found: &Event<'_>) -> bool {
+        let Event::Statement { schemas, .. } = found else {
+            return false;
+        };
+        let is_open = |schema: &&[u8]| OPEN_SCHEMAS.iter().any(|it| it.as_bytes() == *schema);
+        self.held.len() == 1
+            && !self.reader.is_inside()
+            && schemas.contains(&INTERNAL_SCHEMA.as_bytes())
+            && schemas.iter().all(is_open)
     }
 
     /// Whether the event belongs to a commit decision row. It is hidden: clients fail on a table that they cannot see.
@@ -227,6 +242,16 @@ impl Feed {
             Event::Statement { text, .. } => Mark::of(text).map(|it| it.1),
             _ => None,
         };
+        self.replace_transaction(mark, event, user)
+    }
+
+    /// Ends the open transaction without its rows. `event` is its last, and is replaced by what `mark` stands for.
+    fn replace_transaction(
+        &mut self,
+        mark: Option<Mark>,
+        event: Bytes,
+        user: &User,
+    ) -> Result<(), Stop> {
         let like = |schema: &str, text: &str| {
             statement_event(&event, schema, text, self.reader.has_checksums())
         };

@@ -3,10 +3,12 @@
 //! The order depends only on the position, not on which server answers first. Debezium needs that: after a restart it
 //! reads its last transaction again, and skips as many events as it had read of it.
 
+mod column_switch;
 mod granted;
 mod look_back;
 mod read_order;
 mod recent;
+mod reference_tables;
 mod rewrite;
 
 use std::collections::BTreeMap;
@@ -15,16 +17,16 @@ use std::sync::Arc;
 use bytes::Bytes;
 use tokio::time::{Instant, sleep, timeout};
 use vt_proto::ids::ReplicaSetName;
-use vt_proto::routing::{KeyspaceRoute, RoutingSnapshot};
+use vt_proto::routing::RoutingSnapshot;
 use vt_sql::ddl::NameCase;
-use vt_vschema::{Keyspace, TableKind};
 use vt_wire::binlog::stream::{Event, StreamReader};
 
+use self::column_switch::{Change, ColumnSwitch, Place, Verdict, decide};
 use self::granted::GrantedTables;
 use self::read_order::ReadOrder;
 use self::rewrite::Rewriter;
 pub use self::rewrite::file_name;
-use super::feed::{Feed, old_copy_in};
+use super::feed::{Feed, old_copy_in, switched};
 use super::fold::{Gtid, gtid_of};
 use super::log::{Log, LogRequest, Next};
 use super::serve::{RETRY_PAUSE, Streamer};
@@ -45,6 +47,29 @@ struct Part<'a> {
     has_ended: bool,
     /// The rows that this replica set inserted just before the client's position have not been read yet.
     must_look_back: bool,
+    /// The transaction that has been read, but must wait for the other replica sets: its switch, first and last event.
+    held: Option<(ColumnSwitch, Head, Bytes)>,
+    passed_switch: Option<Change>,
+}
+
+impl Part<'_> {
+    /// The part with the lowest result is read next. None: it has nothing that may be sent.
+    fn turn(&self, read_order: &ReadOrder) -> Option<u64> {
+        match &self.head {
+            Some(head) if read_order.allows(&self.log.set, &head.gtid) => Some(head.time_us.max(1)),
+            // Pick the oldest transaction only once the next transaction of every replica set is known.
+            None if self.held.is_none() && !self.has_ended => Some(0),
+            _ => None,
+        }
+    }
+
+    fn place(&self) -> Place<'_> {
+        Place {
+            waits_at: self.held.as_ref().map(|it| (&it.0, it.1.time_us)),
+            passed: self.passed_switch.as_ref(),
+            next_us: self.head.as_ref().map(|it| it.time_us),
+        }
+    }
 }
 
 struct Merge<'a> {
@@ -55,29 +80,6 @@ struct Merge<'a> {
     /// The routing snapshot that `read_order` and `rewriter` were last updated from.
     snapshot: Option<Arc<RoutingSnapshot>>,
     is_switching: bool,
-}
-
-/// The names of the keyspace's reference tables, of which every shard has all rows.
-fn reference_tables(keyspace: &KeyspaceRoute) -> Vec<Vec<u8>> {
-    let parsed = keyspace
-        .vschema
-        .as_deref()
-        .and_then(|it| Keyspace::parse(it).ok());
-    let Some(compiled) = parsed.and_then(|it| it.document.compile().ok()) else {
-        return Vec::new();
-    };
-    let copied = compiled
-        .tables()
-        .filter(|(_, it)| matches!(it.kind, TableKind::Reference { .. }));
-    let names = Vec::from_iter(copied.map(|(name, _)| name.to_vec()));
-    // Also include the names in lower case, because a server may log them that way.
-    let lower = names.iter().map(|it| {
-        NameCase::Insensitive
-            .key(&String::from_utf8_lossy(it))
-            .into_bytes()
-    });
-    let lower = lower.filter(|it| compiled.tables().all(|(name, _)| name[..] != it[..]));
-    [Vec::from_iter(lower), names].concat()
 }
 
 impl Merge<'_> {
@@ -94,9 +96,7 @@ impl Merge<'_> {
                 .keyspace(name)
                 .ok_or_else(|| RouterError::UnknownDatabase(name.to_owned()))?;
             let before = self.snapshot.as_ref().and_then(|it| it.keyspace(name));
-            if before.is_none_or(|it| it.vschema != keyspace.vschema) {
-                self.rewriter.reference_tables = reference_tables(keyspace);
-            }
+            self.rewriter.reference_tables.follow(before, keyspace);
             self.read_order.follow(keyspace);
             self.is_switching = keyspace.is_handing_over();
             self.snapshot = Some(snapshot);
@@ -114,8 +114,40 @@ impl Merge<'_> {
                     head: None,
                     has_ended: false,
                     must_look_back: is_spread,
+                    held: None,
+                    passed_switch: None,
                 });
             }
+        }
+        Ok(())
+    }
+
+    /// Sends the switches of a schema change, if all replica sets have reached theirs.
+    fn pass_switches(&mut self, feed: &mut Feed) -> Result<(), Stop> {
+        while self.parts.values().any(|it| it.held.is_some()) {
+            let Some(verdict) = decide(&Vec::from_iter(self.parts.values().map(Part::place)))
+            else {
+                break;
+            };
+            let (Verdict::Pass(at) | Verdict::GiveUp(at)) = verdict;
+            let part = self.parts.values_mut().nth(at);
+            let Some(((switch, head, event), part)) =
+                part.and_then(|it| Some((it.held.take()?, it)))
+            else {
+                break;
+            };
+            if verdict == Verdict::GiveUp(at) {
+                return Err(switched(Some(&head.gtid)).into());
+            }
+            part.reader.take(&head.event).map_err(unreadable)?;
+            let (gtid, has_checksums) = (head.gtid, part.reader.has_checksums());
+            self.rewriter
+                .begin(&head.event, (gtid.clone(), head.time_us), has_checksums);
+            let found = part.reader.take(&event).map_err(unreadable)?;
+            self.rewriter.take(&found, &event, feed)?;
+            self.rewriter.end(feed).map_err(unreadable)?;
+            feed.have.add(gtid.0, gtid.1, gtid.1);
+            (part.passed_switch, part.log.heard) = (Some(switch.change), Instant::now());
         }
         Ok(())
     }
@@ -146,6 +178,7 @@ impl Streamer<'_> {
                 user = Some(newest);
             }
             merge.renew(name, feed)?;
+            merge.pass_switches(feed)?;
             let Merge {
                 is_switching,
                 parts,
@@ -167,15 +200,9 @@ impl Streamer<'_> {
                 }
                 continue;
             }
-            let is_open = |it: &Part<'_>| it.head.is_none() && !it.has_ended;
-            let turn = |it: &Part<'_>| match &it.head {
-                Some(head) if read_order.allows(&it.log.set, &head.gtid) => {
-                    Some(Some(head.time_us))
-                }
-                // Pick the oldest transaction only once the next transaction of every replica set is known.
-                _ => is_open(it).then_some(None),
-            };
-            let waiting = parts.values_mut().filter_map(|it| Some((turn(it)?, it)));
+            let waiting = parts
+                .values_mut()
+                .filter_map(|it| Some((it.turn(read_order)?, it)));
             let Some((_, part)) = waiting.min_by_key(|it| it.0) else {
                 return Ok(());
             };
@@ -221,11 +248,8 @@ impl Streamer<'_> {
                             part.log.past_at_primary()?,
                             feed.have.subtract(&read_order.passed),
                         );
-                        self.pull(
-                            &mut feed.ready,
-                            Box::pin(look_back::learn_rows(&past, &have, rewriter)),
-                        )
-                        .await??;
+                        let learning = Box::pin(look_back::learn_rows(&past, &have, rewriter));
+                        part.passed_switch = self.pull(&mut feed.ready, learning).await??;
                         part.must_look_back = false;
                     }
                 }
@@ -271,6 +295,11 @@ impl Streamer<'_> {
             };
             let found = part.reader.take(&event).map_err(unreadable)?;
             if is_new {
+                if let Some(switch) = rewriter.column_switch(&found) {
+                    rewriter.forget_transaction();
+                    part.held = Some((switch, head, event.clone()));
+                    return Ok(());
+                }
                 if let Some(schema) = old_copy_in(&found) {
                     self.check_old_copy(&part.log.set, &schema, &head.gtid)?;
                 }

@@ -1,6 +1,7 @@
 //! Reads the binary log of one replica set, from a server or from the archive. It gives only acknowledged transactions,
 //! and XA transactions as plain ones.
 
+use std::collections::BTreeSet;
 use std::collections::VecDeque;
 use std::time::Duration;
 
@@ -41,6 +42,8 @@ pub struct LogRequest<'a> {
     pub heartbeat: Duration,
     /// The client wants the stream to stop at the current end of the log.
     pub ends: bool,
+    /// The keyspace whose log is read. None: that of a replica set.
+    pub keyspace: Option<&'a str>,
 }
 
 pub enum Next {
@@ -159,6 +162,32 @@ impl<'a> Log<'a> {
         Ok(())
     }
 
+    /// The transactions of the keyspace's other replica sets. This one may be a clone of one of them, made for a move
+    /// that routers no longer know of, and then has the same servers in its GTID set.
+    async fn committed_elsewhere(&self) -> Result<GtidSet, Stop> {
+        let snapshot = self.reader.worker.topology.load();
+        let keyspace = self.reader.keyspace.and_then(|it| snapshot.keyspace(it));
+        let present = keyspace
+            .iter()
+            .flat_map(|it| &it.shards)
+            .map(|it| &it.replica_set);
+        let former = keyspace
+            .iter()
+            .flat_map(|it| &it.handovers)
+            .map(|it| &it.from);
+        let others = BTreeSet::from_iter(present.chain(former).filter(|it| **it != self.set));
+        let mut all = GtidSet::new();
+        for set in others.into_iter().filter_map(|it| snapshot.replica_set(it)) {
+            let (_, primary) = set.primary.as_ref().ok_or_else(no_server)?;
+            all = all.union(
+                &Witness::open(&self.reader.shared.access, primary)
+                    .await?
+                    .committed,
+            );
+        }
+        Ok(all)
+    }
+
     async fn open(&mut self, have: &GtidSet) -> Result<Source, Stop> {
         let LogRequest {
             worker,
@@ -170,7 +199,11 @@ impl<'a> Log<'a> {
         self.servers = self.present_servers();
         let servers = self.servers.as_ref().ok_or_else(no_server)?;
         let witness = Witness::open(&shared.access, &servers.primary).await?;
-        match witness.check_position(&without_inherited(&worker.topology.load(), &self.set, have)) {
+        let mut own = without_inherited(&worker.topology.load(), &self.set, have);
+        if witness.check_position(&own).is_err() {
+            own = own.subtract(&Box::pin(self.committed_elsewhere()).await?);
+        }
+        match witness.check_position(&own) {
             // Retry: a client position taken from a replica may be a moment ahead of the primary's commits.
             Err(error) if self.heard.elapsed() < ANSWER_TIME_MAX => {
                 return Err(Stop::Lost(error.to_string()));

@@ -195,6 +195,7 @@ pub(super) mod tests {
             ),
         ] {
             let keyspace = KeyspaceRoute {
+                layouts: Vec::new(),
                 name: "shop".parse().unwrap(),
                 shards: vec![ShardRoute {
                     range: "-".parse().unwrap(),

@@ -95,6 +95,10 @@ impl Streamer<'_> {
                 .period
                 .map_or(HEARTBEAT, |it| it.clamp(HEARTBEAT_MIN, HEARTBEAT)),
             ends: stream.ends,
+            keyspace: match &stream.meant {
+                Meant::Keyspace(name) => Some(name),
+                Meant::ReplicaSet(_) => None,
+            },
         };
         match &stream.meant {
             Meant::ReplicaSet(set) => {

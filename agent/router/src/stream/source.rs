@@ -59,7 +59,7 @@ pub async fn ask_set(server: &mut Connection, sql: &str) -> Result<GtidSet, Stop
 /// A primary sends a transaction to binary log readers before a replica acknowledges it, but commits only afterwards.
 pub struct Witness {
     primary: Connection,
-    committed: GtidSet,
+    pub committed: GtidSet,
 }
 
 impl Witness {

@@ -44,6 +44,7 @@ fn with_stock(mut snapshot: RoutingSnapshot, replica_set: &str) -> RoutingSnapsh
         online_ddl: false,
         transaction_mode: None,
         handovers: Vec::new(),
+        layouts: Vec::new(),
         workflows: Vec::new(),
     }));
     snapshot

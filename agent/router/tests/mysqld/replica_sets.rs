@@ -44,6 +44,7 @@ async fn dumps_named_locks_and_information_schema_work_with_keyspaces_on_several
         online_ddl: false,
         transaction_mode: None,
         handovers: Vec::new(),
+        layouts: Vec::new(),
         workflows: Vec::new(),
     }));
     assert!(router.topology.publish(snapshot));

@@ -205,6 +205,7 @@ pub fn snapshot(
             online_ddl: false,
             transaction_mode: None,
             handovers: Vec::new(),
+            layouts: Vec::new(),
             workflows: Vec::new(),
         })],
         replica_sets: vec![Arc::new(ReplicaSetRoute {
@@ -363,6 +364,7 @@ impl TestRouter {
             online_ddl: false,
             transaction_mode: None,
             handovers: Vec::new(),
+            layouts: Vec::new(),
             workflows: Vec::new(),
         }));
         assert!(self.topology.publish(snapshot));

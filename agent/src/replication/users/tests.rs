@@ -42,6 +42,7 @@ fn snapshot(users: &[(&str, &[(&str, &str)])], vschema: Option<&str>) -> Routing
             online_ddl: false,
             transaction_mode: None,
             handovers: Vec::new(),
+            layouts: Vec::new(),
             workflows: Vec::new(),
         })
     };

@@ -88,7 +88,7 @@ impl Session {
 }
 
 impl Range {
-    fn condition(&self, key: &Key) -> String {
+    pub fn condition(&self, key: &Key) -> String {
         key.is_within(self.from.as_deref(), self.to.as_deref())
     }
 

@@ -16,7 +16,7 @@ use crate::error::{Error, Result};
 
 const RETRY_PAUSE: Duration = Duration::from_millis(500);
 
-/// The credentials with which the target primary of a move connects to the source primary.
+/// The credentials for other tablets: the source primary of a move, and this primary's replicas.
 pub struct Peer {
     pub tls: ClientTls,
     /// The account that reads and locks tables.
@@ -146,6 +146,15 @@ impl Process {
         self.report.set_step(step);
         self.report.waits_for.clear();
         self.publish();
+    }
+
+    /// Another tablet's server, with the account that reads tables.
+    pub(crate) fn tablet(&self, host: &str, port: u32) -> Server {
+        let (host, port) = (host.to_owned(), port.try_into().unwrap_or(0));
+        Server {
+            address: Address::Tcp(Endpoint { host, port }, self.peer.tls.clone()),
+            account: self.peer.reader.clone(),
+        }
     }
 
     /// The address of the other primary in a move between replica sets, with `account` to log in there.

@@ -124,6 +124,20 @@ impl Session {
         self.run("USE information_schema").await.map(drop)
     }
 
+    /// Drops a schema's views, routines and triggers.
+    pub async fn drop_programs(&mut self, id: u64, schema: &str) -> Result<()> {
+        let named = literal(schema);
+        let sql = format!(
+            "{} UNION ALL SELECT 'trigger', trigger_name, '' FROM information_schema.triggers WHERE trigger_schema = {named}",
+            programs_query(&named)
+        );
+        for [kind, name] in self.texts(&sql).await? {
+            let sql = format!("DROP {kind} {}.{}", quoted(schema), quoted(&name));
+            self.ddl(id, &sql).await?;
+        }
+        Ok(())
+    }
+
     /// Runs the statements that set variables, create an object and reset the variables. The last runs in any case.
     pub async fn create_with(&mut self, statements: &[Vec<u8>; 3]) -> Result<()> {
         let created = self.run_all(&statements[..2]).await;

@@ -30,15 +30,18 @@ impl Pacer {
         Ok(())
     }
 
-    pub fn permit(&self, pace: Pace, replica_lag_ms: u64) -> (bool, Option<String>) {
-        self.throttle
-            .permit(self.began.elapsed(), pace, replica_lag_ms)
+    pub fn permit(&self, pace: Pace, is_behind: bool) -> (bool, Option<String>) {
+        self.throttle.permit(self.began.elapsed(), pace, is_behind)
     }
 
     /// The agent runs on mysqld's host, so its own cores are the server's.
     pub fn workers(&self, pace: Pace) -> usize {
         let cores = std::thread::available_parallelism();
         self.throttle.workers(pace, cores.map_or(1, usize::from))
+    }
+
+    pub fn chunk_time(&self, pace: Pace) -> Duration {
+        self.throttle.chunk_time(pace)
     }
 
     pub fn worked_since(&mut self, began: Instant) {

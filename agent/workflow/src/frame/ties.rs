@@ -12,18 +12,45 @@ use crate::plan::{
     ties::{ForeignKey, Rule, Trigger},
 };
 
-/// The named lock under which foreign keys are moved, so that no other workflow reads their temporary state.
-const KEYS_LOCK: &str = "vitrail$keys";
 const UNKNOWN_VARIABLE: u16 = 1193;
+/// How long a switch waits for that of another workflow. Routers hold statements meanwhile.
+pub const SWITCH_WAIT_SECONDS: u32 = 2;
+/// How long other work waits: longer than the switch of a table with many children.
+pub const KEYS_WAIT_SECONDS: u32 = 20;
+
+/// The named lock under which a keyspace's foreign keys are moved, so that no other workflow reads their temporary
+/// state. `schema` is any of the keyspace's. The name of a lock is too short for every keyspace's name.
+fn keys_lock(schema: &str) -> String {
+    let keyspace = schema.split('$').next().unwrap_or(schema).to_lowercase();
+    format!("'vitrail$keys{}'", crc32fast::hash(keyspace.as_bytes()))
+}
 
 impl Session {
-    pub async fn lock_keys(&mut self) -> Result<()> {
-        self.claim(KEYS_LOCK).await
+    pub async fn lock_keys(&mut self, schema: &str, seconds_max: u32) -> Result<()> {
+        let sql = format!("SELECT GET_LOCK({}, {seconds_max})", keys_lock(schema));
+        match self.number(&sql).await? {
+            1 => Ok(()),
+            _ => Err(Error::Temporary(
+                "another workflow of the keyspace is switching a table with foreign keys; try again".to_owned(),
+            )),
+        }
     }
 
-    pub async fn unlock_keys(&mut self) -> Result<()> {
-        let sql = format!("DO RELEASE_LOCK('{KEYS_LOCK}')");
+    pub async fn unlock_keys(&mut self, schema: &str) -> Result<()> {
+        let sql = format!("DO RELEASE_LOCK({})", keys_lock(schema));
         self.run(&sql).await.map(drop)
+    }
+
+    /// Like [`Self::foreign_keys`], at a time when no workflow moves them.
+    pub async fn settled_foreign_keys(
+        &mut self,
+        schema: &str,
+        seconds_max: u32,
+    ) -> Result<Vec<ForeignKey>> {
+        self.lock_keys(schema, seconds_max).await?;
+        let keys = self.foreign_keys(schema).await;
+        self.unlock_keys(schema).await?;
+        keys
     }
 
     /// The foreign keys between the tables of a schema, sorted by table and name.

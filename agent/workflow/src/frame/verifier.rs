@@ -106,7 +106,7 @@ impl Verifier {
         };
         pacer.measure(&mut self.snapshot).await?;
         // The verifier writes nothing, so the replicas' lag does not matter.
-        Ok(pacer.permit(unpaused(pace), 0).0)
+        Ok(pacer.permit(unpaused(pace), false).0)
     }
 }
 

@@ -4,6 +4,8 @@
 mod check;
 mod copies;
 mod method;
+mod rehearsal;
+mod survey;
 
 use vt_proto::{
     wire::WorkflowCheckResult as Checked,
@@ -16,7 +18,15 @@ use self::copies::Copies;
 use crate::apply::keys::job::{CopyKind, Job};
 use crate::error::{Error, Result};
 use crate::frame::session::Session;
-use crate::plan::{alter, places::Side, table::Name, ties::Ties, work::Plan};
+use crate::plan::{
+    alter,
+    flow::Flow,
+    places::Side,
+    reverse,
+    table::{Name, quoted},
+    ties::Ties,
+    work::Plan,
+};
 
 /// The online schema change workflow. Its first statement has the requesting session's settings.
 pub struct AlterTable(pub workflow::AlterTable);
@@ -25,7 +35,7 @@ impl CopyKind for AlterTable {
     async fn problems(&self, session: &mut Session, job: &Job) -> Result<Checked> {
         let changes = self.changes(session).await?;
         Ok(Checked {
-            problems: check::obstacles(session, job, &changes).await?,
+            problems: survey::obstacles(session, job, &changes).await?,
             ..Checked::default()
         })
     }
@@ -61,7 +71,11 @@ impl CopyKind for AlterTable {
     ) -> Result<Plan> {
         let (old, new) = (job.places.old_schemas(side), job.places.new_schemas(side));
         let changes = self.changes(session).await?;
-        plan_copies(session, &changes, [&old, &new], ties).await
+        let mut plan = plan_copies(session, &changes, [&old, &new], ties).await?;
+        if let (Side::New, [change], [back, ..]) = (side, &changes[..], &plan.opposite[..]) {
+            plan.reverse_statement = reverse_statement(session, change, back, ties).await?;
+        }
+        Ok(plan)
     }
 
     async fn check(&self, session: &mut Session, job: &Job) -> Result<Checked> {
@@ -72,13 +86,18 @@ impl CopyKind for AlterTable {
         AlterSettings::detach(&self.0.statement).0
     }
 
-    /// No single statement describes the way back, or a change of several tables.
+    /// No single statement describes a change of several tables, or tells which row has got which new number.
     fn mark(&self, job: &Job, side: Side, plan: &Plan) -> Result<Mark> {
-        if side == Side::New || !self.0.further_statements.is_empty() {
+        let numbers_rows = plan.flows.iter().any(|it| it.new_numbers().is_some());
+        let statement = match side {
+            _ if numbers_rows || !self.0.further_statements.is_empty() => None,
+            Side::New => plan.reverse_statement.clone(),
+            _ => Some(parse(&self.0.statement)?.statement("")),
+        };
+        let Some(statement) = statement else {
             return Ok(Mark::Switch);
-        }
+        };
         let homes = &job.places.old_homes;
-        let statement = parse(&self.0.statement)?.statement("");
         if !homes[0].contains('$') {
             let schema = homes[0].clone();
             return Ok(Mark::Alter { schema, statement });
@@ -118,6 +137,35 @@ impl AlterTable {
         }
         Ok(changes)
     }
+}
+
+/// The ALTER TABLE that has the effect of the flow `back`. None: that brings back values which the table in use lacks.
+async fn reverse_statement(
+    session: &mut Session,
+    change: &TableChange,
+    back: &Flow,
+    ties: &Ties,
+) -> Result<Option<String>> {
+    let only_in = |side: usize| {
+        let is_shared = |name: &String| ties.keys[1 - side].iter().any(|it| it.name == *name);
+        let names = ties.keys[side].iter().map(|it| &it.name);
+        Vec::from_iter(names.filter(|it| !is_shared(it)))
+    };
+    if !back.keeps_values() || !only_in(0).is_empty() {
+        return Ok(None);
+    }
+    let used = session.definition(&back.sources[0]).await?;
+    let former = session.definition(&back.targets[0]).await?;
+    let Some(mut clauses) = reverse::clauses([&used, &former], |it| change.new_name(it)) else {
+        return Ok(None);
+    };
+    let added_keys = only_in(1).into_iter();
+    clauses.extend(added_keys.map(|it| format!("DROP FOREIGN KEY {}", quoted(it))));
+    if clauses.is_empty() {
+        clauses.push("ENGINE=InnoDB".to_owned());
+    }
+    let (table, clauses) = (quoted(&change.table), clauses.join(", "));
+    Ok(Some(format!("ALTER TABLE {table} {clauses}")))
 }
 
 /// The flows between the tables in the old schemas and those in the new ones.

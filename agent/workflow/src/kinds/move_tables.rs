@@ -42,6 +42,10 @@ impl MoveKind for MoveTables {
         checked
             .problems
             .extend(missing.map(|it| format!("{schema} has no table {it}")));
+        let is_odd = |it: &&String| it.contains(['.', '`', '@']) || it.starts_with(' ');
+        checked.problems.extend(tables.iter().filter(is_odd).map(|it| {
+            format!("no routing rule can name table {it}, because of a dot, a backtick, an @ or a leading space: rename it first")
+        }));
         if tables.is_empty() {
             return Ok(());
         }

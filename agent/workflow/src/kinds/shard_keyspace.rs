@@ -8,7 +8,6 @@ use crate::apply::keys::layouts;
 use crate::error::Result;
 use crate::frame::session::Session;
 use crate::plan::{
-    flow::Flow,
     layout::Extent,
     places::{Places, Side},
     table::Name,
@@ -37,17 +36,16 @@ impl CopyKind for ShardKeyspace {
         layouts::plan_tables(session, job, side, Extent::Keyspace).await
     }
 
-    /// The log of a keyspace hides its shards, so it can go on unless its readers must learn of other lookup rows, or
-    /// must skip the copies of other reference tables.
+    /// The log of a keyspace hides its shards, so it can go on unless its readers must learn of other lookup rows.
     fn mark(&self, job: &Job, _: Side, plan: &Plan) -> Result<Mark> {
-        let has_copies = |it: &Flow| it.sharding.is_none() && it.targets.len() > 1;
-        let is_alike = |(one, other): (&Flow, &Flow)| {
-            let has_no_lookups = one.lookups.is_empty() && other.lookups.is_empty();
-            has_copies(one) == has_copies(other)
-                && (has_no_lookups || job.vschemas[0] == job.vschemas[1])
-        };
-        let are_alike = plan.flows.iter().zip(&plan.opposite).all(is_alike);
-        Ok(if are_alike { Mark::Split } else { Mark::Switch })
+        let mut flows = plan.flows.iter().chain(&plan.opposite);
+        let keeps_lookups =
+            flows.all(|it| it.lookups.is_empty()) || job.vschemas[0] == job.vschemas[1];
+        Ok(if keeps_lookups {
+            Mark::Split
+        } else {
+            Mark::Switch
+        })
     }
 
     /// Finds the routers' AUTO_INCREMENT counter table in the shards being switched to, if earlier use left one.

@@ -5,7 +5,7 @@ use vt_sql::ddl::TableChange;
 
 use super::flow::{Flow, implicit_default, needs_value};
 use super::identity;
-use super::table::{Table, quoted, type_name};
+use super::table::{Table, may_name, type_name};
 
 /// The copy from the old table to the new one, and back.
 #[derive(Debug)]
@@ -76,12 +76,7 @@ fn unaffected_generated(flow: &Flow, old: &Table, new: &Table) -> Vec<(Column, C
     let [before, after] =
         [old, new].map(|it| Vec::from_iter(it.columns.iter().filter(|it| it.is_generated)));
     let is_read = |column: &&Column| {
-        let name = quoted(&column.name.to_lowercase());
-        !column.is_generated
-            && new
-                .expressions
-                .iter()
-                .any(|it| it.to_lowercase().contains(&name))
+        !column.is_generated && new.expressions.iter().any(|it| may_name(it, &column.name))
     };
     let is_kept = |column: &Column| {
         flow.copied()

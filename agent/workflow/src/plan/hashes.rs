@@ -140,6 +140,12 @@ impl Flow {
         })
     }
 
+    /// Whether each target column that is not generated gets a stored value of the source, unchanged.
+    pub fn keeps_values(&self) -> bool {
+        let is_kept = |it: &(Column, Column)| !it.0.is_generated && comparable(it).is_some();
+        self.extra().is_empty() && self.copied().iter().all(is_kept)
+    }
+
     /// The columns whose values the copy converts. The opposite flow returns the same ones in the same order.
     fn converted_columns(&self) -> impl Iterator<Item = &(Column, Column)> {
         // Skip conversions from TIME to a date or YEAR: MySQL adds today's date, so a later result would differ.

@@ -83,15 +83,15 @@ impl Table {
 
     /// Whether an expression over its columns converts between instants and local times.
     pub fn reads_local_time(&self, expression: &str) -> bool {
-        let timestamps = self
+        let mut timestamps = self
             .columns
             .iter()
             .filter(|it| type_name(it) == "timestamp");
-        let words = timestamps.map(|it| quoted(&it.name.to_lowercase()));
-        let words =
-            Vec::from_iter(words.chain(["from_unixtime(", "unix_timestamp("].map(str::to_owned)));
-        let expression = expression.to_lowercase().replace("unix_timestamp()", "");
-        words.iter().any(|it| expression.contains(it))
+        let plain = expression.to_lowercase().replace("unix_timestamp()", "");
+        timestamps.any(|it| may_name(expression, &it.name))
+            || ["from_unixtime(", "unix_timestamp("]
+                .iter()
+                .any(|it| plain.contains(it))
     }
 
     pub fn position(&self, name: &str) -> Option<usize> {
@@ -103,6 +103,25 @@ impl Table {
     pub fn column(&self, name: &str) -> Option<&Column> {
         Some(&self.columns[self.position(name)?])
     }
+}
+
+/// Whether an expression from `information_schema` may use a column. There quotes have backslashes, and characters
+/// outside ASCII are encoded twice, so all runs of those count as equal.
+pub fn may_name(expression: &str, column: &str) -> bool {
+    let outline = |text: &str| {
+        let kept = text.chars().filter(|it| *it != '\\');
+        let blurred = kept.map(|it| {
+            if it.is_ascii() {
+                it.to_ascii_lowercase()
+            } else {
+                '?'
+            }
+        });
+        let mut blurred = Vec::from_iter(blurred);
+        blurred.dedup_by(|one, other| (*one, *other) == ('?', '?'));
+        String::from_iter(blurred)
+    };
+    outline(expression).contains(&outline(&quoted(column)))
 }
 
 /// The column's type without its arguments: `varchar` for `varchar(20)`.
@@ -174,5 +193,12 @@ pub mod tests {
             indexes: unique.iter().enumerate().map(index).collect(),
             ..Table::default()
         }
+    }
+
+    #[test]
+    fn a_column_is_found_in_an_expression_as_the_information_schema_spells_it() {
+        assert!(may_name("hour(`GrÃ¶ÃŸe`)", "Größe"));
+        assert!(may_name("hour(`o\\'k`)", "O'k"));
+        assert!(!may_name("hour(`made`)", "mad"));
     }
 }

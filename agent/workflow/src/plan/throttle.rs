@@ -4,8 +4,6 @@ use std::time::Duration;
 
 use vt_proto::workflow::Pace;
 
-/// The copy pauses at this replica lag. It is well below the goal of 1 s, because lag is reported only in steps.
-const REPLICA_LAG_MS_MAX: u64 = 500;
 /// The limit for the mean statement time during the copy, in percent of the time without the copy.
 const SLOWDOWN_MAX: u128 = 120;
 /// The minimum percentage of time that the copy runs, however slow applications are. Otherwise it might never end.
@@ -18,6 +16,10 @@ const REST_WINDOW: Duration = Duration::from_millis(300);
 const WINDOWS_PER_REST: u32 = 5;
 /// Replicas apply with this many threads, so more workers would only make them lag.
 const WORKERS_MAX: usize = 16;
+/// How long a chunk should take. A switchover must wait for it.
+const CHUNK_TIME: Duration = Duration::from_millis(100);
+/// The same beside applications. Their commits queue behind a chunk's, in the binary log and on the way to the replicas.
+const SHORT_CHUNK_TIME: Duration = Duration::from_millis(10);
 
 /// The count and total duration of application statements since the server started.
 #[derive(Clone, Copy, Debug, Default)]
@@ -35,6 +37,8 @@ pub struct Throttle {
     windows: u32,
     /// The mean duration of a statement while the copy is paused, in nanoseconds.
     baseline: Option<u128>,
+    /// Applications have sent hardly any statement in the last window.
+    is_idle: bool,
     next_chunk: Duration,
 }
 
@@ -46,6 +50,7 @@ impl Throttle {
             is_resting: false,
             windows: WINDOWS_PER_REST,
             baseline: None,
+            is_idle: false,
             next_chunk: Duration::ZERO,
         }
     }
@@ -75,7 +80,7 @@ impl Throttle {
             }
             _ => 100.min(self.share + 10),
         };
-        self.windows += 1;
+        (self.windows, self.is_idle) = (self.windows + 1, mean.is_none());
         self.is_resting = mean.is_some() && self.windows >= WINDOWS_PER_REST;
     }
 
@@ -89,17 +94,24 @@ impl Throttle {
         }
     }
 
+    pub fn chunk_time(&self, pace: Pace) -> Duration {
+        if pace == Pace::Fast || self.is_idle {
+            CHUNK_TIME
+        } else {
+            SHORT_CHUNK_TIME
+        }
+    }
+
     pub fn worked(&mut self, now: Duration, took: Duration) {
         self.next_chunk = now + took * (100 - self.share) / self.share;
     }
 
-    /// Whether the next chunk may begin, and the reason if the copy is being slowed down.
-    pub fn permit(&self, now: Duration, pace: Pace, replica_lag_ms: u64) -> (bool, Option<String>) {
+    /// Whether the next chunk may begin, and the reason if the copy is being slowed down. `is_behind` is said of
+    /// the slowest replica.
+    pub fn permit(&self, now: Duration, pace: Pace, is_behind: bool) -> (bool, Option<String>) {
         match pace {
             Pace::Paused => (false, Some("an operator has paused the copy".to_owned())),
-            _ if replica_lag_ms >= REPLICA_LAG_MS_MAX => {
-                (false, Some("a replica is behind".to_owned()))
-            }
+            _ if is_behind => (false, Some("a replica is behind".to_owned())),
             Pace::Fast => (true, None),
             Pace::Normal => {
                 let slowed = (self.share < 100).then(|| {
@@ -114,9 +126,43 @@ impl Throttle {
     }
 }
 
-/// The rows for the next chunk, chosen so that it takes about 100 ms, because a switchover must wait for it.
+/// The number of rows in a table's next chunk.
+#[derive(Clone, Copy, Debug)]
+pub struct ChunkSize {
+    pub rows: u64,
+    rows_min: u64,
+    /// How long the chunks after it should take.
+    pub time: Duration,
+}
+
+impl ChunkSize {
+    /// The first chunk is small, because InnoDB's estimates may be far from the size of a row.
+    pub fn first(table_rows: u64, table_bytes: u64) -> Self {
+        Self {
+            rows: 16,
+            rows_min: chunk_rows_min(table_rows, table_bytes),
+            time: CHUNK_TIME,
+        }
+    }
+
+    pub fn rows_min(self) -> u64 {
+        self.rows_min
+    }
+
+    /// The size that follows a chunk of this one.
+    pub fn after(self, took: Duration) -> Self {
+        let shorter = (CHUNK_TIME.as_millis() / self.time.as_millis().max(1)) as u32;
+        let rows_min = self.rows_min.div_ceil(shorter.into());
+        Self {
+            rows: next_chunk_rows(self.rows, took * shorter, rows_min),
+            ..self
+        }
+    }
+}
+
+/// The rows for the next chunk, chosen so that it takes about [`CHUNK_TIME`].
 pub fn next_chunk_rows(rows: u64, took: Duration, rows_min: u64) -> u64 {
-    let fitting = u128::from(rows) * 100_000 / took.as_micros().max(1);
+    let fitting = u128::from(rows) * CHUNK_TIME.as_micros() / took.as_micros().max(1);
     (fitting.min(u128::from(rows) * 2).min(20_000) as u64).max(rows_min)
 }
 
@@ -154,9 +200,9 @@ mod tests {
         );
         let second = Duration::from_secs(1);
         throttle.worked(second, second);
-        assert!(!throttle.permit(9 * second, Pace::Normal, 0).0);
-        assert!(throttle.permit(9 * second, Pace::Fast, 0).0);
-        assert!(!throttle.permit(99 * second, Pace::Fast, 500).0);
+        assert!(!throttle.permit(9 * second, Pace::Normal, false).0);
+        assert!(throttle.permit(9 * second, Pace::Fast, false).0);
+        assert!(!throttle.permit(99 * second, Pace::Fast, true).0);
         assert_eq!(share_after(&mut throttle, 100, 500, 20), 100);
         assert_eq!([2, 32].map(|it| throttle.workers(Pace::Normal, it)), [1, 8]);
     }
@@ -173,6 +219,26 @@ mod tests {
             ],
             [200, 10, 1, 20_000]
         );
+    }
+
+    #[test]
+    fn chunks_are_short_at_the_normal_pace_while_applications_run() {
+        let mut throttle = Throttle::new(Load::default());
+        let mut rows = |statements, pace| {
+            share_after(&mut throttle, 100, statements, 3);
+            let chunk = ChunkSize {
+                rows: 4_000,
+                time: throttle.chunk_time(pace),
+                ..ChunkSize::first(1, 100)
+            };
+            chunk.after(CHUNK_TIME).rows
+        };
+        let found = [
+            rows(500, Pace::Normal),
+            rows(500, Pace::Fast),
+            rows(0, Pace::Normal),
+        ];
+        assert_eq!(found, [400, 4_000, 4_000]);
     }
 
     #[test]

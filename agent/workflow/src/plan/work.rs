@@ -23,6 +23,8 @@ pub struct Plan {
     /// For each schema, the tables that a switch moves. They include the lookup tables.
     pub old_tables: Vec<Vec<String>>,
     pub new_tables: Vec<Vec<String>>,
+    /// After the switch of a schema change: the ALTER TABLE that has the effect of the way back, if there is one.
+    pub reverse_statement: Option<String>,
 }
 
 /// What a key in a set of changed keys stands for.

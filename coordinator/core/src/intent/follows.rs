@@ -192,13 +192,16 @@ impl<'a> LeaderView<'a> {
         })
     }
 
-    fn reports(&self, set: &'a ReplicaSetName) -> impl Iterator<Item = &'a Report> + use<'a> {
+    pub(super) fn reports(
+        &self,
+        set: &'a ReplicaSetName,
+    ) -> impl Iterator<Item = &'a Report> + use<'a> {
         let (health, now) = (self.health, self.now);
         let tablets = self.members.of_set(set);
         tablets.filter_map(move |alias| health.answer(alias, now))
     }
 
-    fn followed(&self, set: &ReplicaSetName) -> Result<&'a Versioned<Follow>, Refusal> {
+    pub(super) fn followed(&self, set: &ReplicaSetName) -> Result<&'a Versioned<Follow>, Refusal> {
         the_set(self.state, Some(set))?;
         let found = self.state.follows.get(set);
         found.map_or_else(
@@ -291,6 +294,9 @@ impl<'a> LeaderView<'a> {
         set: &ReplicaSetName,
         request_id: &str,
     ) -> Result<Command, Refusal> {
+        if let Some(way) = self.state.ways_back.get(set) {
+            return self.forget_returned(way, request_id);
+        }
         let follow = &self.followed(set)?.value;
         let mut changes = Vec::new();
         for name in follow

@@ -170,6 +170,9 @@ impl<'a> LeaderView<'a> {
             }
             What::ReplicaSet(set) => {
                 the_set(self.state, Some(set))?;
+                if let Some(way) = self.state.ways_back.get(set) {
+                    return refuse(crate::log::checks::ends_way_back(&way.value, "a restore"));
+                }
                 let mut all = moves::unfinished(self.state);
                 if let Some((workflow, _)) = all.find(|(_, it)| it.from == *set || it.to == *set) {
                     return refuse(format!(

@@ -12,6 +12,7 @@ use vt_sql::{
     ddl::{DdlStatement, NameCase, ObjectName},
 };
 
+use super::ways_back::check_replicable;
 use super::{command, known_keyspace, missing, refuse, whole};
 use crate::{
     event::Now,
@@ -111,6 +112,9 @@ pub fn check_start(state: &State, health: &Health, new: &Workflow) -> Result<(),
         .flat_map(|it| workflow::unfinished(state, it));
     if let Some(other) = others.find(is_in_the_way) {
         return Err(busy(&other.name()));
+    }
+    for it in keyspaces.iter().filter(|_| new.table().is_none()) {
+        check_replicable(state, it, "a sharding or a move")?;
     }
     check_label(state, &new.label)?;
     let all = state.workflows.values();
@@ -237,6 +241,9 @@ pub fn change(
     if workflow.phase != Phase::Running && !(workflow.phase == Phase::Cleaning && steers_cleanup) {
         let state = workflow::view(situation).state;
         return refuse(format!("workflow {name} is {state}"));
+    }
+    if request.action == Action::Back {
+        check_replicable(state, &workflow.keyspace, "`back` of a schema change")?;
     }
     let (mut next, what) = changed(situation, request)
         .map_err(|why| Refusal::invalid(format!("workflow {name} {why}")))?;

@@ -82,6 +82,19 @@ pub(crate) fn the_set<'a>(
     }
 }
 
+/// The refusal of something that the old server of a migration could not replicate.
+pub fn ends_way_back(way: &vt_proto::follow::WayBack, what: &str) -> String {
+    let (set, server) = (&way.set, way.address());
+    if way.is_closed {
+        return format!(
+            "the applications of replica set {set} have returned to {server}: run `vtctl replica-set forget {set}` first"
+        );
+    }
+    format!(
+        "the old server {server} replicates from replica set {set}, and could not follow {what}: give up the way back first, with `vtctl replica-set stay {set}`"
+    )
+}
+
 /// Finds the replica set for a new keyspace, and checks that it can take one.
 pub(crate) fn a_home<'a>(
     state: &'a State,
@@ -90,7 +103,9 @@ pub(crate) fn a_home<'a>(
     let set = the_set(state, name)?;
     let name = &set.value.name;
     super::moves::check_unreserved(state, name).map_err(Refusal::invalid)?;
-    if state.follows.contains_key(name) {
+    if let Some(way) = state.ways_back.get(name) {
+        refuse(ends_way_back(&way.value, "another keyspace"))
+    } else if state.follows.contains_key(name) {
         refuse(format!(
             "replica set {name} follows an old server and accepts no other keyspace until `vtctl replica-set open {name}`"
         ))

@@ -51,6 +51,8 @@ pub const LARGE_COMMANDS: u32 = REVOCATIONS;
 pub const TABLE_RIGHTS: u32 = REVOCATIONS;
 /// The log format that introduced online changes of tables with foreign keys or triggers. Adopted with the first one.
 pub const TIED_TABLES: u32 = REVOCATIONS;
+/// The log format that introduced the way back to a followed server. Adopted with the first one.
+pub const WAYS_BACK: u32 = REVOCATIONS;
 /// The newest log format that coordinators adopt automatically. Their records list no higher one until it is in use.
 pub const UNASKED: u32 = REFUSALS;
 /// The newest format that this member understands.

@@ -10,7 +10,7 @@ use std::{fmt, str::FromStr};
 use vt_proto::{
     backups::{Backup, BackupPolicy, Restore, Store},
     convert::{ConvertError, Field},
-    follow::Follow,
+    follow::{Follow, WayBack},
     ids::{CellName, KeyspaceName, ReplicaSetName, StoreName, TabletAlias, UserName},
     keyrange::KeyRange,
     revocation::{Revocation, RevokedId},
@@ -37,6 +37,7 @@ mod shard;
 mod tablet;
 mod user;
 mod vschema_table;
+mod way_back;
 mod workflow;
 
 /// The list of record kinds. A line gives the type, its key fields, its table in the state, its prefix in keys and, if
@@ -62,6 +63,7 @@ macro_rules! kinds {
             Follow(set: ReplicaSetName), follows, "follow";
             Workflow(id: u64), workflows, "workflow";
             Revocation(id: RevokedId), revocations, "revocation";
+            WayBack(set: ReplicaSetName), ways_back, "way-back";
         }
     };
 }

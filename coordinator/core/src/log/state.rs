@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use vt_proto::{
     backups::{Backup, BackupPolicy, Restore, Store},
     epoch::Revision,
-    follow::Follow,
+    follow::{Follow, WayBack},
     ids::{KeyspaceName, ReplicaSetName},
     keyrange::KeyRange,
     revocation::Revocation,

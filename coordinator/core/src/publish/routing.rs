@@ -91,6 +91,7 @@ fn keyspace(state: &State, name: &KeyspaceName) -> KeyspaceRoute {
         routing_rules: workflow::routing_rules(state, name),
         workflows: workflow::routes(state, name),
         handovers: workflow::newest_handovers(state, name),
+        layouts: workflow::newest_layouts(state, name),
         last_switch: workflow::last_switch(state, name),
         online_ddl: state
             .keyspaces
@@ -363,6 +364,7 @@ impl Publisher {
             | RecordKey::Coordinator(_)
             | RecordKey::Hold(_)
             | RecordKey::Follow(_)
+            | RecordKey::WayBack(_)
             | RecordKey::Workflow(_)
             | RecordKey::Drain(_)
             | RecordKey::Store(_)

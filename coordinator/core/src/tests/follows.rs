@@ -2,7 +2,10 @@
 
 use vt_proto::follow::{Follow, Followed, Password, Position};
 
+use vt_proto::wire::WayBackAction as Action;
+
 use super::*;
+use crate::intent::ways_back::check_replicable;
 
 const PASSWORD: &str = "a secret";
 
@@ -51,7 +54,12 @@ impl Stage {
     }
 
     fn level() -> Self {
-        let mut stage = Self::new_set();
+        Self::level_in(format::FOLLOWS)
+    }
+
+    fn level_in(format: u32) -> Self {
+        let mut stage = Self::stable_in(format);
+        stage.all(|it| it.mysql_version = Some(80_403));
         stage
             .at_desk(|leader, id| leader.follow(&asked(None), id))
             .unwrap();
@@ -82,6 +90,45 @@ fn no_primary_is_chosen_until_all_tablets_stop_replicating_from_the_external_ser
         (&Phase::Establishing, &gtids("B:1-7,C:1"))
     );
     assert!(set.history[0].kept.contains(&set.start_gtid));
+}
+
+#[test]
+fn a_way_back_blocks_what_the_old_server_cannot_follow_until_it_is_given_up() {
+    let mut stage = Stage::level_in(format::WAYS_BACK);
+    let (set, shop) = (set_name(0), "shop".parse().unwrap());
+    let change = |stage: &mut Stage, action| {
+        stage.at_desk(|leader, id| leader.change_way_back(&set_name(0), action, id))
+    };
+    let forget =
+        |stage: &mut Stage| stage.at_desk(|leader, id| leader.forget_following(&set_name(0), id));
+    let refusal = |stage: &Stage| check_replicable(stage.core.state(), &shop, "that").err();
+    change(&mut stage, Action::Open).unwrap();
+    let way = &stage.core.state().ways_back[&set].value;
+    assert_eq!(way.opened_at, gtids("B:1-7,C:1"));
+    assert!(
+        refusal(&stage)
+            .unwrap()
+            .to_string()
+            .contains("replica-set stay")
+    );
+    assert!(forget(&mut stage).unwrap_err().contains("is open"));
+    change(&mut stage, Action::Return).unwrap();
+    assert!(
+        change(&mut stage, Action::GiveUp)
+            .unwrap_err()
+            .contains("--cancel")
+    );
+    change(&mut stage, Action::CancelReturn).unwrap();
+    change(&mut stage, Action::GiveUp).unwrap();
+    assert_eq!(refusal(&stage), None);
+    assert!(stage.core.state().keyspaces.contains_key(&shop));
+
+    let mut stage = Stage::level_in(format::WAYS_BACK);
+    for action in [Action::Open, Action::Return] {
+        change(&mut stage, action).unwrap();
+    }
+    forget(&mut stage).unwrap();
+    assert!(!stage.core.state().keyspaces.contains_key(&shop));
 }
 
 #[test]

@@ -59,7 +59,7 @@ pub(super) const SHOWN: &[(&str, &str)] = &[
     ("ReadRecordsResponse", "cluster_id"),
     (
         "RecordKey",
-        "cell keyspace replica_set tablet drain store backup_policy hold follow revocation",
+        "cell keyspace replica_set tablet drain store backup_policy hold follow revocation way_back",
     ),
     ("Reign", "primary start_gtid"),
     ("Replica", "source_alias"),
@@ -102,6 +102,7 @@ pub(super) const SHOWN: &[(&str, &str)] = &[
     ("Tasks", "archived"),
     ("VschemaPart", "table spec_json"),
     ("VschemaTable", "keyspace table spec_json"),
+    ("WayBack", "replica_set databases opened_at"),
     ("Workflow", "keyspace label"),
     (
         "WorkflowOrder",

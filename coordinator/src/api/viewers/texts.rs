@@ -91,6 +91,7 @@ const HARMLESS_EVENTS: &[EventKind] = &[
     EventKind::FollowBegun,
     EventKind::FollowForgotten,
     EventKind::FollowOpened,
+    EventKind::FollowWayBack,
     EventKind::HoldBegun,
     EventKind::HoldEnded,
     EventKind::KeyspaceChanged,

@@ -45,6 +45,9 @@ pub fn merge(all: &mut Checked, one: Checked) {
     all.method = all.method.max(one.method);
     all.method_if_large = all.method_if_large.max(one.method_if_large);
     all.rows_max = all.rows_max.max(one.rows_max);
+    all.replica_problem = one
+        .replica_problem
+        .max(std::mem::take(&mut all.replica_problem));
     (all.rows, all.bytes) = (all.rows + one.rows, all.bytes + one.bytes);
     match (&all.alter_table, one.alter_table) {
         (Some(known), Some(other)) if *known != other => all.problems.push(

@@ -1,6 +1,9 @@
 //! `vtctl replica-set`: shows replica sets, and runs switchovers and changes of the durability policy.
 
-use std::time::{Duration, Instant};
+use std::{
+    path::PathBuf,
+    time::{Duration, Instant},
+};
 
 use clap::Subcommand;
 use serde::Serialize;
@@ -20,6 +23,7 @@ mod check;
 mod delete;
 mod follow;
 mod old_server;
+mod way_back;
 
 /// How long to wait for a switchover. It normally takes seconds, and a failed one is rolled back before this time.
 const SWITCHOVER_TIMEOUT: Duration = Duration::from_secs(120);
@@ -35,6 +39,9 @@ pub enum Command {
     Show {
         /// The replica set
         name: String,
+        /// Also ask the old server of a way back for its lag, with the password in this file's first line
+        #[arg(long, value_name = "FILE")]
+        source_password_file: Option<PathBuf>,
     },
     /// Compare the rows of every replica with the primary's, while applications keep writing
     ///
@@ -48,12 +55,19 @@ pub enum Command {
     /// agents run.
     Create(Box<follow::Arguments>),
     /// Finish a migration: catch up with the source server, which must be read-only, then serve its databases
-    Open {
+    Open(way_back::OpenArguments),
+    /// Go back to the source server of a migration, without a lost write; needs `open --replicate-back`
+    ///
+    /// Makes the keyspaces read-only, waits until the old server has their last transaction, and prints the statements
+    /// that make it writable.
+    Return(way_back::ReturnArguments),
+    /// Give up the way back to the source server of a migration, which then gets no more changes
+    Stay {
         /// The replica set
         name: String,
     },
-    /// Cancel a migration: stop replicating and remove the keyspaces from the topology; the source server is not
-    /// changed
+    /// Cancel a migration, before `open` or after `return`: remove its keyspaces from the topology; the source server is
+    /// not changed
     Forget {
         /// The replica set
         name: String,
@@ -130,14 +144,22 @@ pub async fn run(command: Command, global: &Global) -> anyhow::Result<()> {
             super::status::add_findings(&mut client, &mut sets).await;
             output::print(global.output, &sets, |sets| summary(sets))
         }
-        Command::Show { name } => {
+        Command::Show {
+            name,
+            source_password_file,
+        } => {
             let mut set = fetch_set(&mut client, &name).await?;
+            if let Some((way, file)) = set.way_back.as_mut().zip(source_password_file) {
+                way_back::add_lag(way, file).await?;
+            }
             set.findings = super::status::beside(&mut client, Some(name)).await;
             output::print(global.output, &set, ReplicaSet::text)
         }
         Command::Check(arguments) => check::run(&arguments, &mut client, global).await,
         Command::Create(arguments) => follow::create(&arguments, &mut client, global).await,
-        Command::Open { name } => follow::open(&name, &mut client, global).await,
+        Command::Open(arguments) => way_back::open(&arguments, &mut client, global).await,
+        Command::Return(arguments) => way_back::go_back(&arguments, &mut client, global).await,
+        Command::Stay { name } => way_back::stay(&name, &mut client, global).await,
         Command::Forget { name } => follow::forget(&name, &mut client, global).await,
         Command::Delete { name } => delete::run(name, &mut client, global).await,
         Command::Switchover { name, to, no_wait } => {

@@ -340,6 +340,27 @@ fn as_innodb(statement: String) -> String {
     String::from_utf8_lossy(&text).into_owned()
 }
 
+/// Sets the default collation of a keyspace's schemas.
+pub async fn set_collation(
+    client: &mut Client,
+    keyspace: &str,
+    collation: &str,
+) -> anyhow::Result<()> {
+    let request = ApplySchemaRequest {
+        keyspace: keyspace.to_owned(),
+        statements: vec![format!(
+            "ALTER DATABASE COLLATE `{}`",
+            collation.replace('`', "``")
+        )],
+        request_id: request_id(),
+    };
+    let id = client.call(request, AdminClient::apply_schema).await?.id;
+    match wait(client, id, APPLY_TIMEOUT).await?.error {
+        Some(error) => anyhow::bail!("{keyspace} cannot get the collation {collation}: {error}"),
+        None => Ok(()),
+    }
+}
+
 async fn wait(client: &mut Client, id: u64, limit: Duration) -> anyhow::Result<Change> {
     let began = Instant::now();
     let mut progress = Progress::quietly();

@@ -223,6 +223,7 @@ fn key_text(key: Option<Key>) -> String {
         Some(Key::Drain(tablet)) => format!("drain/{tablet}"),
         Some(Key::Hold(set)) => format!("hold/{set}"),
         Some(Key::Workflow(id)) => format!("workflow/{id}"),
+        Some(Key::WayBack(set)) => format!("way-back/{set}"),
         Some(Key::Revocation(id)) => format!("revocation/{id}"),
         Some(Key::Follow(set)) => format!("follow/{set}"),
         Some(Key::User(name)) => format!("user/{name}"),

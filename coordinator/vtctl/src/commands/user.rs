@@ -220,6 +220,33 @@ pub async fn run(command: Command, global: &Global) -> anyhow::Result<()> {
     }
 }
 
+/// Creates a user who may read the binary log of every keyspace, in place of an earlier one of that name.
+pub async fn create_streamer(
+    client: &mut Client,
+    name: &str,
+    password: &str,
+) -> anyhow::Result<()> {
+    let request = DropUserRequest {
+        name: name.to_owned(),
+        request_id: request_id(),
+    };
+    match client.call(request, AdminClient::drop_user).await {
+        Err(failure) if failure.kind != Kind::NotFound => return Err(failure.into()),
+        _ => {}
+    }
+    let hashes = password::hash(password.as_bytes());
+    let request = CreateUserRequest {
+        name: name.to_owned(),
+        native_hash: hashes.native.to_vec(),
+        sha2_hash: hashes.sha2.to_vec(),
+        grants: messages(vec![grant("read,stream:*").map_err(anyhow::Error::msg)?]),
+        request_id: request_id(),
+        ..CreateUserRequest::default()
+    };
+    client.call(request, AdminClient::create_user).await?;
+    Ok(())
+}
+
 /// Refuses a name that is in a router's users file: the new user would override that one and lock the operator out.
 async fn refuse_file_user(client: &mut Client, name: &str) -> Result<(), Failure> {
     let router = match super::top::activity(client).await {

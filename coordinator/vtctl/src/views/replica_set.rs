@@ -4,6 +4,7 @@ use serde::Serialize;
 use vt_proto::wire::{self, Finding};
 
 use super::{
+    endpoint,
     status::{below, worst},
     tablet::{self, Tablet, short_gtid},
     unless_empty,
@@ -35,6 +36,52 @@ pub struct ReplicaSet {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub findings: Option<Vec<Finding>>,
     pub follows: Option<Follows>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub way_back: Option<WayBack>,
+}
+
+/// The old server of a migration, which replicates from the replica set after the cutover.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub struct WayBack {
+    /// The server's address, as host:port.
+    pub server: String,
+    pub databases: Vec<String>,
+    /// The keyspaces are read-only, because applications have returned or are about to.
+    pub read_only: bool,
+    /// `None` if the old server was not asked, or does not replicate.
+    pub lag_ms: Option<u64>,
+    /// The reasons why applications cannot return now. `None` if the old server was not asked.
+    pub in_the_way: Option<Vec<String>>,
+    #[serde(skip)]
+    pub record: wire::WayBack,
+}
+
+impl WayBack {
+    fn of(record: wire::WayBack) -> Self {
+        Self {
+            server: endpoint(record.old_server.clone()).unwrap_or_default(),
+            databases: record.databases.clone(),
+            read_only: record.is_closed,
+            lag_ms: None,
+            in_the_way: None,
+            record,
+        }
+    }
+
+    fn items(&self) -> Vec<(&'static str, String)> {
+        let way = format!("{} ({})", self.server, self.databases.join(", "));
+        if self.read_only {
+            return vec![("returned to", format!("{way}; the keyspaces are read-only"))];
+        }
+        let lag = match self.in_the_way {
+            None => "add --source-password-file to ask the old server".to_owned(),
+            Some(_) => or_dash(self.lag_ms.map(duration_text)),
+        };
+        let mut items = vec![("way back to", way), ("its lag", lag)];
+        let obstacles = self.in_the_way.iter().flatten();
+        items.extend(obstacles.map(|why| ("before returning", why.clone())));
+        items
+    }
 }
 
 /// The external MySQL server that a replica set replicates from during a migration.
@@ -51,6 +98,9 @@ pub struct Follows {
     pub lag_ms: Option<u64>,
     /// The reasons why the replica set cannot accept writes yet. Empty if it is ready.
     pub in_the_way: Vec<String>,
+    /// The migration's account on the server, and whether it connects with TLS.
+    #[serde(skip)]
+    pub login: (String, bool),
 }
 
 impl Follows {
@@ -66,6 +116,7 @@ impl Follows {
             loading: follow.base.is_empty(),
             lag_ms: lags.and_then(|it| it.into_iter().max()),
             in_the_way: view.in_the_way.clone(),
+            login: (follow.user.clone(), follow.tls),
         })
     }
 
@@ -105,6 +156,7 @@ impl From<wire::ReplicaSetView> for ReplicaSet {
         let phase_detail = phase_detail.or(absent).or(following);
         Self {
             follows,
+            way_back: view.way_back.map(WayBack::of),
             name: set.name,
             epoch: set.epoch,
             phase,
@@ -250,6 +302,11 @@ impl ReplicaSet {
         None
     }
 
+    pub fn mysql_versions(&self) -> Vec<String> {
+        let reports = self.tablets.iter().filter_map(|it| it.report.as_ref());
+        reports.filter_map(|it| it.mysql_version.clone()).collect()
+    }
+
     fn phase_text(&self) -> String {
         match &self.phase_detail {
             Some(detail) => format!("{} {detail}", self.phase),
@@ -273,6 +330,7 @@ impl ReplicaSet {
             ("epoch starts at", short_gtid(&self.start_gtid)),
         ];
         items.extend(self.follows.iter().flat_map(|it| it.items(&self.name)));
+        items.extend(self.way_back.iter().flat_map(WayBack::items));
         if let Some(blocked) = &self.blocked {
             items.push(("blocked", blocked.clone()));
         }

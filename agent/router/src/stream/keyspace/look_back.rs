@@ -6,6 +6,7 @@ use vt_wire::binlog::EventHeader;
 use vt_wire::binlog::request::DumpRequest;
 use vt_wire::binlog::stream::{Begin, Event, StreamReader};
 
+use super::column_switch::Change;
 use super::recent::WINDOW_US;
 use super::rewrite::Rewriter;
 use crate::stream::feed::Feed;
@@ -60,6 +61,7 @@ struct Learner {
     skipped: GtidSet,
     /// The sequence number, in `RecentRows`, of the first row that this learner recorded.
     first: u64,
+    last_switch: Option<Change>,
 }
 
 impl Learner {
@@ -78,7 +80,12 @@ impl Learner {
                     .begin(event, (gtid, begin.time_us), self.reader.has_checksums());
                 has_gap
             }
-            found => self.rewriter.take(&found, event, &mut self.feed).is_err(),
+            found => {
+                if let Some(switch) = self.rewriter.column_switch(&found) {
+                    self.last_switch = Some(switch.change);
+                }
+                self.rewriter.take(&found, event, &mut self.feed).is_err()
+            }
         };
         // After a gap, forget the rows learned so far, because the skipped transactions may have changed them.
         if has_gap {
@@ -124,15 +131,16 @@ impl Learner {
 }
 
 /// Tells `rewriter` the recently inserted rows. `have` is the client's transactions since shards last moved.
+/// Returns the last change of columns among them.
 pub async fn learn_rows(
     past: &Past<'_>,
     have: &GtidSet,
     rewriter: &mut Rewriter,
-) -> Result<(), Stop> {
+) -> Result<Option<Change>, Stop> {
     let (logged, _) = past.logged_and_archived(have).await?;
     let wanted = newest(past, &logged).await?;
     if wanted.is_empty() {
-        return Ok(());
+        return Ok(None);
     }
     let mut learner = Learner {
         feed: Feed::new(&DumpRequest::default(), 0, false, false).map_err(unreadable)?,
@@ -140,11 +148,12 @@ pub async fn learn_rows(
         rewriter: rewriter.lend_recent(),
         reader: StreamReader::default(),
         skipped: logged.subtract(&wanted),
+        last_switch: None,
     };
     let done = learner.read(past, wanted).await;
     if done.is_err() {
         learner.forget();
     }
     rewriter.recent = learner.rewriter.recent;
-    done
+    done.map(|()| learner.last_switch)
 }

@@ -9,8 +9,10 @@ use vt_wire::binlog::stream::{Event, rotation, without_checksum};
 use vt_wire::binlog::xa::with_length;
 use vt_wire::binlog::{EventHeader, EventType, MAGIC};
 
+use super::column_switch::ColumnSwitch;
 use super::granted::GrantedTables;
 use super::recent::RecentRows;
+use super::reference_tables::ReferenceTables;
 use crate::error::RouterError;
 use crate::stream::feed::{Feed, HELD_BYTES_MAX, switched};
 use crate::stream::fold::Gtid;
@@ -21,6 +23,7 @@ const FILE_BYTES_MAX: u32 = 1 << 30;
 /// The routers' own tables, which clients do not see.
 const HIDDEN_PREFIX: &str = "_vitrail_";
 const CONTROL_WORDS: [&[u8]; 4] = [b"BEGIN", b"COMMIT", b"ROLLBACK", b"SAVEPOINT "];
+const SAVEPOINT_WORDS: [&[u8]; 2] = [b"SAVEPOINT ", b"ROLLBACK TO "];
 
 #[must_use]
 pub fn file_name(keyspace: &str, number: u32) -> String {
@@ -42,7 +45,7 @@ struct Transaction {
 
 pub struct Rewriter {
     keyspace: String,
-    pub reference_tables: Vec<Vec<u8>>,
+    pub reference_tables: ReferenceTables,
     pub granted: GrantedTables,
     /// The recently written rows. Tracked only while the keyspace is on several replica sets.
     pub recent: Option<RecentRows>,
@@ -64,7 +67,7 @@ impl Rewriter {
     pub fn new(keyspace: &str) -> Self {
         Self {
             keyspace: keyspace.to_owned(),
-            reference_tables: Vec::new(),
+            reference_tables: ReferenceTables::default(),
             granted: GrantedTables::default(),
             recent: None,
             format: None,
@@ -95,6 +98,26 @@ impl Rewriter {
             [b'$', ..] => Some(false),
             _ => None,
         }
+    }
+
+    /// The switch that an event is, if it changes the columns of one of the keyspace's tables.
+    pub fn column_switch(&self, found: &Event<'_>) -> Option<ColumnSwitch> {
+        let Event::Statement { text, .. } = found else {
+            return None;
+        };
+        let (workflow, mark) = Mark::of(text)?;
+        let Mark::AlterShards {
+            schema,
+            statement,
+            keeps_columns: false,
+        } = mark
+        else {
+            return None;
+        };
+        Some(ColumnSwitch {
+            has_first_shard: self.is_first_shard(schema.as_bytes())?,
+            change: (workflow, statement),
+        })
     }
 
     pub fn describe(
@@ -193,7 +216,7 @@ impl Rewriter {
         };
         if table.starts_with(HIDDEN_PREFIX.as_bytes())
             || !self.granted.has_table(table)
-            || !is_first && self.reference_tables.iter().any(|it| it == table)
+            || !is_first && self.reference_tables.has(schema, table)
         {
             return Ok(());
         }
@@ -247,6 +270,9 @@ RouterError::Stream(format!(
         event: &[u8],
     ) -> Result<Option<Vec<u8>>, Stop> {
         let (name, sums) = (self.keyspace.as_str(), self.open.has_checksums);
+        if self.open.is_copy && SAVEPOINT_WORDS.iter().any(|it| text.starts_with(it)) {
+            return Ok(None);
+        }
         if CONTROL_WORDS.iter().any(|it| text.starts_with(it)) {
             return Ok(Some(statement_event(
                 event,
@@ -269,17 +295,10 @@ RouterError::Stream(format!(
                 return Ok(is_granted.then(|| statement_event(event, name, &statement, sums)));
             }
             Some(Mark::AlterShards {
-                schema,
-                statement,
-                keeps_columns,
+                schema, statement, ..
             }) => {
-                let is_first = self.is_first_shard(schema.as_bytes());
-                // Replica sets switch one by one, so rows of both definitions could follow each other.
-                if is_first.is_some() && self.recent.is_some() && !keeps_columns {
-                    return Err(switched(self.open.gtid.as_ref()).into());
-                }
-                let is_sent =
-                    is_first == Some(true) && self.granted.has_statement(statement.as_bytes());
+                let is_sent = self.is_first_shard(schema.as_bytes()) == Some(true)
+                    && self.granted.has_statement(statement.as_bytes());
                 return Ok(is_sent.then(|| statement_event(event, name, &statement, sums)));
             }
             Some(_) => None,

@@ -38,6 +38,15 @@ fn table_of(job: &Job) -> Name {
     Name::new(&state_schema(job.workflow.id), "move")
 }
 
+/// The first statement in a transaction of one of the copy's workers. Like [`Control::begin`], it marks the transaction
+/// as a copy. But it changes a row of the worker's own, so that replicas can apply the workers' rows in parallel.
+pub fn worker_statement(job: &Job, number: usize) -> String {
+    format!(
+        "INSERT INTO {} VALUES ('worker {number}', '0') ON DUPLICATE KEY UPDATE value = IF(value = '0', '1', '0')",
+        table_of(job)
+    )
+}
+
 /// Reads the control table on either server. Returns `None` if it does not exist.
 pub async fn read_values(
     session: &mut Session,

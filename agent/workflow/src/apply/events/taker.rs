@@ -10,7 +10,7 @@ use vt_proto::{
 
 use super::{
     control::{Control, SETTINGS},
-    copy::{copy_of, copy_shards, open_snapshot, open_source},
+    copy::{COMPARED, copy_of, copy_shards, open_snapshot, open_source},
     follower::{Follower, position_name},
     job::{Job, MoveKind},
     parking,
@@ -29,8 +29,6 @@ use crate::plan::{flow::Flow, table::Name, throttle::chunk_rows_min};
 /// The pause between batches of changes. Longer pauses mean fewer commits, but more to apply during a switch.
 const FOLLOW_PAUSE: Duration = Duration::from_millis(50);
 const SWITCH_PAUSE: Duration = Duration::from_millis(3);
-/// The control table key for the last comparison request that found the rows equal.
-const COMPARED: &str = "compared";
 /// The control table key that records that a clone has dropped the schemas that do not move.
 const TRIMMED: &str = "trimmed";
 

@@ -19,7 +19,7 @@ use crate::plan::{
     changes::Changes,
     key::RowKey,
     places::{Places, Side},
-    throttle::{chunk_rows_min, next_chunk_rows},
+    throttle::ChunkSize,
     work::{Changed, KeySet as _, Plan},
 };
 
@@ -28,8 +28,6 @@ const HEARTBEAT: Duration = Duration::from_secs(5);
 const EVENT_TIME_MAX: Duration = Duration::from_secs(300);
 /// The position is saved at this interval even if no row has changed, so that older binary logs can be purged.
 const SAVE_PERIOD: Duration = Duration::from_secs(30);
-/// The first chunk is small, because the size of a row is not known yet.
-pub const FIRST_CHUNK_ROWS: u64 = 16;
 
 pub struct Copier {
     pub session: Session,
@@ -47,11 +45,10 @@ pub struct Copier {
     pub complete_since: Option<Instant>,
     /// Since when the copies have had all rows.
     pub filled_since: Option<Instant>,
-    /// For each table being copied, the minimum number of rows in a chunk.
-    pub rows_min: Vec<u64>,
+    /// For each table being copied, the size of its next chunk.
+    pub chunks: Vec<ChunkSize>,
     /// For each table being copied, InnoDB's estimate of its rows.
     pub table_rows: Vec<u64>,
-    pub chunk_rows: u64,
     /// The rows in which the comparison has found a difference. Copying a row again removes it.
     pub different: BTreeSet<(Changed, RowKey)>,
     log: BinlogStream,
@@ -73,11 +70,11 @@ impl Copier {
         }
         let mut plan = job.plan(kind, &mut session, side, ties).await?;
         let progress = Progress::read(&mut session, &places, plan.flows.len()).await?;
-        let (mut rows_min, mut table_rows) = (Vec::new(), Vec::new());
+        let (mut chunks, mut table_rows) = (Vec::new(), Vec::new());
         for flow in &mut plan.flows {
             flow.keeps_extra = !state.switch_gtid.is_empty();
             let (rows, bytes) = session.size(&flow.sources[0]).await?;
-            rows_min.push(chunk_rows_min(rows, bytes));
+            chunks.push(ChunkSize::first(rows, bytes));
             table_rows.push(rows * flow.sources.len() as u64);
         }
         session.run("COMMIT").await?;
@@ -106,12 +103,11 @@ impl Copier {
             is_current: false,
             complete_since: None,
             filled_since: None,
-            rows_min,
+            chunks,
             table_rows,
             different: BTreeSet::new(),
             log,
             saved_at: Instant::now(),
-            chunk_rows: FIRST_CHUNK_ROWS,
         })
     }
 
@@ -199,11 +195,7 @@ impl Copier {
             transaction.commit().await?;
             self.saved_at = Instant::now();
             if let Some((flow, took)) = took {
-                self.chunk_rows = if self.progress[flow].is_done {
-                    FIRST_CHUNK_ROWS
-                } else {
-                    next_chunk_rows(self.chunk_rows, took, self.rows_min[flow])
-                };
+                self.chunks[flow] = self.chunks[flow].after(took);
             }
         }
         self.current_at = is_current.then_some(began).or(self.current_at);

@@ -10,9 +10,10 @@ use futures_util::future::join_all;
 use tokio::sync::Mutex;
 
 use super::copier::Copier;
-use super::workers::{PARALLEL_ROWS_MIN, ROUND, Workers};
+use super::workers::Workers;
 use crate::error::{Error, Result};
 use crate::frame::compare::{Cursor, Range, Reading};
+use crate::frame::rounds::{PARALLEL_ROWS_MIN, ROUND};
 use crate::frame::session::Session;
 use crate::plan::{
     key::RowKey,
@@ -72,7 +73,7 @@ impl Diff {
             plan: &copier.plan,
             places: &copier.places,
             number,
-            rows_min: copier.rows_min[number],
+            rows_min: copier.chunks[number].rows_min(),
             has_switched: !copier.state.switch_gtid.is_empty(),
         };
         let (cursor, until) = (Mutex::new(&mut self.cursor), Instant::now() + time);

@@ -22,6 +22,7 @@ use super::switch::SwitchOutcome;
 use super::ties;
 use super::workers::{Workers, undo_open_round};
 use crate::error::{Error, Result};
+use crate::frame::backlog::Backlog;
 use crate::frame::process::Process;
 use crate::frame::session::Session;
 use crate::frame::throttle::{Pacer, THROTTLE_PAUSE};
@@ -44,6 +45,7 @@ struct Engine<'a, K> {
 struct Work {
     copier: Copier,
     pacer: Pacer,
+    backlog: Backlog,
     workers: Workers,
     diff: Option<Diff>,
     /// The current step, when it began in this session, and its row count at that time.
@@ -144,6 +146,7 @@ impl<K: CopyKind> Engine<'_, K> {
         let mut work = Work {
             workers: Workers::new(&self.process.server),
             pacer: Pacer::new(&mut copier.session, Instant::now()).await?,
+            backlog: Backlog::new(),
             copier,
             diff: None,
             measured: None,
@@ -219,15 +222,19 @@ impl<K: CopyKind> Engine<'_, K> {
             None if verifies || work.copier.state.diff != job.workflow.diff => Step::Comparing,
             None => Step::Following,
         };
+        let session = &mut work.copier.session;
         if step != Step::Following {
-            work.pacer.measure(&mut work.copier.session).await?;
+            work.pacer.measure(session).await?;
         }
-        let (began, replica_lag_ms) = (Instant::now(), self.process.inputs.borrow().replica_lag_ms);
-        let (may_work, slowed_by) = work.pacer.permit(pace, replica_lag_ms);
+        let is_behind =
+            step == Step::Copying && work.backlog.is_behind(self.process, session).await?;
+        let began = Instant::now();
+        let (may_work, slowed_by) = work.pacer.permit(pace, is_behind);
         // Changed rows go before new chunks: the further they lag, the more of the binary log is read needlessly.
         let may_work = may_work && work.copier.is_current;
         let workers = work.pacer.workers(pace);
-        let is_current = if may_work && step == Step::Copying {
+        let is_current = if may_work && let Some(flow) = work.copier.next_flow() {
+            work.copier.chunks[flow].time = work.pacer.chunk_time(pace);
             work.workers.step(&mut work.copier, workers).await?
         } else {
             work.copier.step(false).await?

@@ -11,6 +11,7 @@ use super::writer::saved_table;
 use crate::error::{Error, INTERRUPTED, LOCK_WAIT_TIMEOUT, Result};
 use crate::frame::blockers::{blocked_by, blockers_query, kill};
 use crate::frame::session::Session;
+use crate::frame::ties::SWITCH_WAIT_SECONDS;
 use crate::plan::{
     places::Side,
     table::{Name, joined, list, quoted},
@@ -23,7 +24,8 @@ pub struct Locks {
     statement: String,
     /// The sessions of applications that have one of the tables open: id, user, and seconds in their present state.
     pub blockers_query: String,
-    moves_keys: bool,
+    /// A schema of the keyspace, if the switch moves foreign keys.
+    home_of_keys: Option<String>,
 }
 
 fn exchanged(copier: &Copier, are_new: bool) -> Vec<Name> {
@@ -55,10 +57,8 @@ impl Locks {
         } = copier;
         if moves_keys {
             // Tables may have got keys to the children since the workflow began.
-            session.lock_keys().await?;
-            let keys = session.foreign_keys(&places.old_homes[0]).await;
-            session.unlock_keys().await?;
-            for table in plan.ties.altered_by_switch(&keys?) {
+            let keys = session.settled_foreign_keys(&places.old_homes[0], SWITCH_WAIT_SECONDS);
+            for table in plan.ties.altered_by_switch(&keys.await?) {
                 used.extend(places.old_homes.iter().map(|it| Name::new(it, &table)));
             }
         }
@@ -93,7 +93,7 @@ impl Locks {
         Ok(Self {
             statement,
             blockers_query: blockers_query(&Vec::from_iter(schemas), &condition),
-            moves_keys,
+            home_of_keys: moves_keys.then(|| places.old_homes[0].clone()),
         })
     }
 
@@ -104,8 +104,8 @@ impl Locks {
         helper: &mut Session,
         force: bool,
     ) -> Result<Option<String>> {
-        if self.moves_keys {
-            session.lock_keys().await?;
+        if let Some(home) = &self.home_of_keys {
+            session.lock_keys(home, SWITCH_WAIT_SECONDS).await?;
         }
         let failure = self.lock_tables(session, helper, force).await?;
         if failure.is_some() {
@@ -116,8 +116,8 @@ impl Locks {
 
     pub async fn release(&self, session: &mut Session) -> Result<()> {
         session.run("UNLOCK TABLES").await?;
-        if self.moves_keys {
-            session.unlock_keys().await?;
+        if let Some(home) = &self.home_of_keys {
+            session.unlock_keys(home).await?;
         }
         Ok(())
     }

@@ -7,6 +7,7 @@ use super::state::State;
 use crate::error::{Error, LOCK_WAIT_TIMEOUT, Result};
 use crate::frame::blockers::{blockers_query, kill};
 use crate::frame::session::Session;
+use crate::frame::ties::KEYS_WAIT_SECONDS;
 use crate::plan::{
     places::{Places, Side},
     table::{list, literal},
@@ -89,7 +90,9 @@ pub async fn repair(session: &mut Session, places: &Places, state: &State) -> Re
     tracing::info!(workflow = places.id, "repairing an interrupted switch");
     let ties = read(session, places, state).await?;
     equip(session, &ties).await?;
-    session.lock_keys().await?;
+    session
+        .lock_keys(&places.old_homes[0], KEYS_WAIT_SECONDS)
+        .await?;
     let Err(error) = switches::repair(&mut session.connection, places.id).await else {
         if switches::is_interrupted(&mut session.connection, places.id).await? {
             return Err(Error::Stop(format!(

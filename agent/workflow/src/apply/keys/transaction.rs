@@ -52,7 +52,7 @@ impl<'a> Transaction<'a> {
 
     /// Copies the next chunk of a flow, and returns how long the chunk itself took.
     pub async fn copy_chunk(&mut self, number: usize) -> Result<Duration> {
-        let rows = self.copier.chunk_rows;
+        let rows = self.copier.chunks[number].rows;
         loop {
             let began = Instant::now();
             let (mut writer, plan, progress) = self.attempt().await?;

@@ -5,24 +5,16 @@
 //! which lets replicas apply them in parallel. Those rows exist only until the round's progress is stored. If a session
 //! finds one, the copy may have rows beyond the stored progress, and it deletes them.
 
-use std::time::{Duration, Instant};
-
-use futures_util::future::join_all;
-use tokio::sync::Mutex;
 use vt_backup::Server;
 
-use super::copier::{Copier, FIRST_CHUNK_ROWS};
-use super::state::Progress;
+use super::copier::Copier;
 use super::writer::Writer;
 use crate::error::Result;
+use crate::frame::rounds::{PARALLEL_ROWS_MIN, RangeWorker, Round};
 use crate::frame::session::Session;
-use crate::plan::{flow::Flow, key::RowKey, places::Places, throttle::next_chunk_rows};
+use crate::plan::{flow::Flow, key::RowKey, places::Places};
 
 const WORKERS: &str = "workers";
-/// No range is begun later in a round. Changed rows, a new pace and a lagging replica must wait for its end.
-pub const ROUND: Duration = Duration::from_millis(400);
-/// A smaller table is not worth more connections.
-pub const PARALLEL_ROWS_MIN: u64 = 50_000;
 /// After a range has failed, the engine copies this many chunks alone: only it can resolve a duplicate, or name the row.
 const CHUNKS_ALONE: u32 = 10;
 
@@ -33,21 +25,11 @@ pub struct Workers {
     chunks_alone: u32,
 }
 
-/// What the workers of a round share.
-struct Round {
-    began: Instant,
-    chunk_rows: u64,
-    /// The end of each range that was begun, and its number of rows once it is committed.
-    ranges: Vec<(Option<RowKey>, Option<u64>)>,
-    has_failed: bool,
-}
-
-struct Task<'a> {
+struct Worker<'a> {
+    id: usize,
+    session: &'a mut Session,
     flow: &'a Flow,
     places: &'a Places,
-    before: &'a Progress,
-    rows_min: u64,
-    round: Mutex<Round>,
 }
 
 impl Workers {
@@ -90,90 +72,51 @@ impl Workers {
                 .create_state_table(copier.places.id, &table, columns)
                 .await?;
         }
-        let task = Task {
+        let mut progress = copier.progress[number].clone();
+        let worker = |(id, session)| Worker {
+            id,
+            session,
             flow: &copier.plan.flows[number],
             places: &copier.places,
-            before: &copier.progress[number],
-            rows_min: copier.rows_min[number],
-            round: Mutex::new(Round {
-                began: Instant::now(),
-                chunk_rows: copier.chunk_rows,
-                ranges: Vec::new(),
-                has_failed: false,
-            }),
         };
-        let sessions = self.sessions(count).await?.iter_mut().enumerate();
-        join_all(sessions.map(|(id, session)| task.work(id, session))).await;
-        let (mut progress, round) = (task.before.clone(), task.round.into_inner());
-        for (end, rows) in round
-            .ranges
-            .into_iter()
-            .map_while(|(end, rows)| Some((end, rows?)))
-        {
+        let workers = self.sessions(count).await?.iter_mut().enumerate();
+        let from = progress.last_key.clone();
+        let round = Round::run(workers.map(worker), from, copier.chunks[number]).await;
+        for (end, rows) in round.committed() {
             progress = progress.after(end, rows);
         }
-        if round.has_failed {
+        if round.failure.is_some() {
             // Closing a connection rolls its transaction back.
             (self.sessions, self.chunks_alone) = (Vec::new(), CHUNKS_ALONE);
         }
-        copier.chunk_rows = if progress.is_done {
-            FIRST_CHUNK_ROWS
-        } else {
-            round.chunk_rows
-        };
-        copier.progress[number] = progress;
-        end_round(copier, number, round.has_failed).await?;
+        (copier.chunks[number], copier.progress[number]) = (round.chunk, progress);
+        end_round(copier, number, round.failure.is_some()).await?;
         Ok(is_current)
     }
 }
 
-impl Task<'_> {
-    async fn work(&self, id: usize, session: &mut Session) {
-        loop {
-            match self.copy_next(id, session).await {
-                Ok(true) => {}
-                Ok(false) => return,
-                Err(_) => break,
-            }
-        }
-        // Releases its locks, for which another worker may wait. If this fails, the connection is lost anyway.
-        let _ = session.run("ROLLBACK").await;
-        self.round.lock().await.has_failed = true;
+impl RangeWorker for Worker<'_> {
+    async fn find_end(&mut self, from: Option<&str>, rows: u64) -> Result<Option<RowKey>> {
+        self.session.begin_writing(self.flow).await?;
+        self.session.range_end(self.flow, from, rows).await
     }
 
-    /// Returns false if the round is over.
-    async fn copy_next(&self, id: usize, session: &mut Session) -> Result<bool> {
-        let mut round = self.round.lock().await;
-        let from = match round.ranges.last() {
-            Some((None, _)) => return Ok(false),
-            Some(_) if round.has_failed || round.began.elapsed() >= ROUND => return Ok(false),
-            Some((end, _)) => end.clone(),
-            None => self.before.last_key.clone(),
-        };
-        let (number, rows, began) = (round.ranges.len(), round.chunk_rows, Instant::now());
-        session.begin_writing(self.flow).await?;
-        let to = session.range_end(self.flow, from.as_deref(), rows).await?;
-        round.ranges.push((to.clone(), None));
-        drop(round);
-        let table = self.places.own_table(WORKERS);
+    async fn copy(&mut self, from: Option<&str>, to: Option<&str>) -> Result<u64> {
+        let (id, table) = (self.id, self.places.own_table(WORKERS));
         let sql = format!(
             "INSERT INTO {table} VALUES ({id}, 0) ON DUPLICATE KEY UPDATE writes = writes + 1"
         );
-        session.run(&sql).await?;
+        self.session.run(&sql).await?;
         let mut writer = Writer {
-            session,
+            session: self.session,
             places: self.places,
             is_last_try: false,
         };
-        let count = writer
-            .copy_between(self.flow, from.as_deref(), to.as_deref())
-            .await?;
-        let took = began.elapsed();
-        session.run("COMMIT").await?;
-        let mut round = self.round.lock().await;
-        round.ranges[number].1 = Some(count);
-        round.chunk_rows = next_chunk_rows(rows, took, self.rows_min);
-        Ok(true)
+        writer.copy_between(self.flow, from, to).await
+    }
+
+    async fn end(&mut self, statement: &str) -> Result<()> {
+        self.session.run(statement).await.map(drop)
     }
 }
 

@@ -8,6 +8,7 @@ use vt_sql::ddl::{AlterSettings, TableChange};
 use crate::error::{Error, Result};
 use crate::frame::dictionary::{is_foreign_key, is_named};
 use crate::frame::session::Session;
+use crate::frame::ties::KEYS_WAIT_SECONDS;
 use crate::plan::{
     table::{Name, joined, quoted},
     ties::{ForeignKey, Ties, keep_index},
@@ -29,10 +30,8 @@ impl Copies<'_> {
     /// Each copy gets only the foreign keys between the copies. The first change is the user's.
     pub async fn create(&self, session: &mut Session, changes: &[TableChange]) -> Result<Ties> {
         session.allow_any_foreign_key().await?;
-        session.lock_keys().await?;
-        let keys = session.foreign_keys(self.home).await;
-        session.unlock_keys().await?;
-        let (keys, mut unchecked) = (keys?, self.settings.clone());
+        let keys = session.settled_foreign_keys(self.home, KEYS_WAIT_SECONDS);
+        let (keys, mut unchecked) = (keys.await?, self.settings.clone());
         unchecked.set("foreign_key_checks", "0");
         for change in changes {
             self.create_like(session, &change.table, Vec::new()).await?;

@@ -51,6 +51,7 @@ fn topology_record_keys_are_displayed_as_kind_and_name() {
             RecordKey::Revocation("0F".repeat(16).parse().unwrap()),
             "revocation/0f0f0f0f0f0f0f0f0f0f0f0f0f0f0f0f",
         ),
+        (RecordKey::WayBack("a".parse().unwrap()), "way-back/a"),
     ];
     assert_eq!(cases.len(), RecordKind::ALL.len(), "every kind");
     for ((key, shown), kind) in cases.into_iter().zip(RecordKind::ALL) {

@@ -120,6 +120,7 @@ pub async fn run(arguments: Arguments, client: &mut Client, global: &Global) -> 
 /// Imports one database of a dump into the keyspace of its name, which was made a moment ago.
 pub async fn database(
     (name, files): (&KeyspaceName, &[PathBuf]),
+    collation: &str,
     loading: &Loading,
     client: &mut Client,
     global: &Global,
@@ -135,6 +136,8 @@ pub async fn database(
         }
         tokio::time::sleep(super::POLL_INTERVAL).await;
     }
+    // A replicated CREATE TABLE must mean the same on both sides.
+    crate::commands::schema::set_collation(client, name.as_str(), collation).await?;
     let job = Job {
         name: name.clone(),
         files: files.to_vec(),

@@ -11,7 +11,7 @@ use vt_proto::{
     gtid::{GtidSet, GtidSource},
     ids::{KeyspaceName, ReplicaSetName},
     topology::Endpoint,
-    wire::{EndFollowingRequest, FollowServerRequest},
+    wire::{ChangeWayBackRequest, EndFollowingRequest, FollowServerRequest, WayBackAction},
 };
 
 use super::old_server::OldServer;
@@ -80,7 +80,7 @@ pub async fn create(
         .await?
         .into_iter()
         .find(|it| it.name == name);
-    let mut follow = checked(arguments, before.as_ref()).await?;
+    let (mut follow, server) = checked(arguments, before.as_ref()).await?;
     send(client, &follow).await?;
     let known = fetch_set(client, name).await?.follows;
     if let Some(known) = known.filter(|it| it.loading) {
@@ -88,6 +88,7 @@ pub async fn create(
             if !known.loaded.contains(&database.to_string()) {
                 import::database(
                     (&database, &arguments.dump),
+                    server.collation(database.as_str()),
                     &arguments.loading,
                     client,
                     global,
@@ -115,7 +116,10 @@ pub async fn create(
 }
 
 /// Builds the `Follow` record from the arguments, after checking that the source server and the dump are usable.
-async fn checked(arguments: &Arguments, set: Option<&ReplicaSet>) -> anyhow::Result<Follow> {
+async fn checked(
+    arguments: &Arguments,
+    set: Option<&ReplicaSet>,
+) -> anyhow::Result<(Follow, OldServer)> {
     let usage = |error: anyhow::Error| Failure::new(Kind::Usage, format!("{error:#}"));
     let (host, port) = login::host_and_port(&arguments.follow)?;
     let made = (!arguments.dump.is_empty()).then(|| DumpPosition::of(&arguments.dump));
@@ -139,9 +143,7 @@ async fn checked(arguments: &Arguments, set: Option<&ReplicaSet>) -> anyhow::Res
     };
     databases.sort();
     databases.dedup();
-    let tablets = set.iter().flat_map(|it| &it.tablets);
-    let versions =
-        Vec::from_iter(tablets.filter_map(|it| it.report.as_ref()?.mysql_version.clone()));
+    let versions = set.map(ReplicaSet::mysql_versions).unwrap_or_default();
     let obstacles = server.obstacles(&databases, made.as_ref(), &versions);
     if !obstacles.is_empty() {
         let what = format!(
@@ -156,7 +158,7 @@ async fn checked(arguments: &Arguments, set: Option<&ReplicaSet>) -> anyhow::Res
             Failure::new(Kind::Refused, error).next("name the other databases with --database")
         })
     };
-    Ok(Follow {
+    let follow = Follow {
         set: arguments.name.clone(),
         id: GtidSource::from_bytes(rand::random(), "")?
             .uuid()
@@ -172,7 +174,8 @@ async fn checked(arguments: &Arguments, set: Option<&ReplicaSet>) -> anyhow::Res
         dump: made.and_then(|it| server.position(&it).cloned()),
         loaded: Vec::new(),
         base: GtidSet::new(),
-    })
+    };
+    Ok((follow, server))
 }
 
 async fn send(client: &mut Client, follow: &Follow) -> Result<(), Failure> {
@@ -251,7 +254,13 @@ async fn end(client: &mut Client, name: &str, forget: bool) -> Result<Written, F
     })
 }
 
-pub async fn open(name: &str, client: &mut Client, global: &Global) -> anyhow::Result<()> {
+/// Opens the replica set as soon as nothing is in the way, and waits for its primary.
+pub async fn open(
+    name: &str,
+    keeps_way_back: bool,
+    client: &mut Client,
+    global: &Global,
+) -> anyhow::Result<ReplicaSet> {
     let deadline = Instant::now() + global.timeout_or(OPEN_TIMEOUT);
     let mut progress = Progress::quietly();
     let set = loop {
@@ -270,24 +279,33 @@ pub async fn open(name: &str, client: &mut Client, global: &Global) -> anyhow::R
             }
             None => progress.step("choosing the primary"),
             Some(_) if is_late => return Err(late(&set, "is not open").into()),
-            Some(it) if it.in_the_way.is_empty() => match end(client, name, false).await {
-                // The coordinators check again with newer reports, so a refusal only means more waiting.
-                Err(failure) if failure.message.contains("cannot open") => {
-                    progress.step(&failure.message)
+            Some(it) if it.in_the_way.is_empty() => {
+                match ask_to_open(client, name, keeps_way_back).await {
+                    // The coordinators check again with newer reports, so a refusal only means more waiting.
+                    Err(failure) if failure.message.contains("cannot open") => {
+                        progress.step(&failure.message)
+                    }
+                    ended => ended?,
                 }
-                ended => _ = ended?,
-            },
+            }
             Some(_) => progress.step(&in_the_way(&set)),
         }
         tokio::time::sleep(POLL_INTERVAL).await;
     };
-    drop(progress);
-    output::print(global.output, &set, |set| {
-        format!(
-            "{name} is open, with {} as primary",
-            output::or_dash(set.primary.as_ref())
-        )
-    })
+    Ok(set)
+}
+
+async fn ask_to_open(client: &mut Client, name: &str, keeps_way_back: bool) -> Result<(), Failure> {
+    if !keeps_way_back {
+        return end(client, name, false).await.map(drop);
+    }
+    let request = ChangeWayBackRequest {
+        replica_set: name.to_owned(),
+        action: WayBackAction::Open.into(),
+        request_id: request_id(),
+    };
+    let sent = client.call(request, AdminClient::change_way_back);
+    sent.await.map(drop)
 }
 
 pub async fn forget(name: &str, client: &mut Client, global: &Global) -> anyhow::Result<()> {

@@ -1,9 +1,14 @@
-//! Reads the settings, grants and tables of a migration's source server, and checks that tablets can replicate from it.
+//! Reads the settings, grants and tables of a migration's source server, and checks that tablets can replicate from it,
+//! and it from them.
 
 use std::{collections::BTreeMap, time::Duration};
 
-use mysql_async::{Conn, DriverError, OptsBuilder, SslOpts, prelude::Queryable as _};
-use vt_proto::{follow::Position, gtid::GtidSet};
+use mysql_async::{Conn, DriverError, OptsBuilder, Row, SslOpts, prelude::Queryable as _};
+use vt_proto::{
+    follow::{Position, column_sums_query},
+    gtid::GtidSet,
+    wire::TableColumns,
+};
 
 use crate::{
     dump::DumpPosition,
@@ -11,9 +16,15 @@ use crate::{
     local::login::Login,
 };
 
+/// The replication channel on which the old server reads from a router after the cutover.
+pub const CHANNEL: &str = "vitrail";
+const COLLATIONS: &str =
+    "SELECT schema_name, default_collation_name FROM information_schema.schemata";
+const ACCOUNTS: &str = "SELECT CONCAT(user, '@', host) FROM mysql.user";
 const ASK_TIME_MAX: Duration = Duration::from_secs(30);
 const VARIABLES: &str = "SHOW GLOBAL VARIABLES WHERE Variable_name IN \
-    ('version', 'log_bin', 'binlog_format', 'gtid_mode', 'lower_case_table_names', 'clone_buffer_size')";
+    ('version', 'log_bin', 'binlog_format', 'gtid_mode', 'lower_case_table_names', 'clone_buffer_size', \
+    'server_uuid', 'read_only', 'replica_skip_errors')";
 const TABLES: &str = "SELECT table_schema, table_name, engine FROM information_schema.tables WHERE table_type = 'BASE TABLE' \
     AND table_schema NOT IN ('mysql', 'sys', 'performance_schema', 'information_schema', 'vitrail')";
 
@@ -24,10 +35,53 @@ pub struct OldServer {
     grants: String,
     /// The database, name and engine of each table.
     tables: Vec<(String, String, Option<String>)>,
+    /// The result of [`column_sums_query`], if it was asked for.
+    column_sums: BTreeMap<String, String>,
+    /// The default collation of each database.
+    collations: BTreeMap<String, String>,
+    /// The row of SHOW REPLICA STATUS for [`CHANNEL`]. Empty if there is none.
+    channel: BTreeMap<String, String>,
+    /// Its accounts as user@host, if the migration's account may read them.
+    pub accounts: Vec<String>,
+}
+
+async fn channel_status(conn: &mut Conn) -> mysql_async::Result<BTreeMap<String, String>> {
+    let sql = format!("SHOW REPLICA STATUS FOR CHANNEL '{CHANNEL}'");
+    let row: Option<Row> = unless_refused(conn.query_first(sql).await)?;
+    let Some(row) = row else {
+        return Ok(BTreeMap::new());
+    };
+    let field = |(at, column): (usize, &mysql_async::Column)| {
+        let value: Option<String> = row.get_opt(at)?.ok()?;
+        Some((column.name_str().into_owned(), value?))
+    };
+    Ok(row
+        .columns_ref()
+        .iter()
+        .enumerate()
+        .filter_map(field)
+        .collect())
+}
+
+/// Takes an error of the server, such as a missing privilege or channel, for an empty result.
+fn unless_refused<T: Default>(result: mysql_async::Result<T>) -> mysql_async::Result<T> {
+    match result {
+        Err(mysql_async::Error::Server(_)) => Ok(T::default()),
+        other => other,
+    }
 }
 
 impl OldServer {
     pub async fn ask(login: &Login, tls: bool) -> Result<Self, Failure> {
+        Self::ask_with_columns(login, tls, &[]).await
+    }
+
+    /// Also reads the types of the columns in these databases.
+    pub async fn ask_with_columns(
+        login: &Login,
+        tls: bool,
+        databases: &[String],
+    ) -> Result<Self, Failure> {
         let address = format!("{}:{}", login.host, login.port);
         let asking = async {
             // Connects like the tablets do: encrypted, but without verifying the certificate.
@@ -48,10 +102,18 @@ impl OldServer {
                     .await?,
                 );
             }
+            let columns = match databases {
+                [] => Vec::new(),
+                _ => conn.query(column_sums_query(databases)).await?,
+            };
             let server = Self {
+                column_sums: columns.into_iter().collect(),
                 variables,
                 grants: conn.query::<String, _>("SHOW GRANTS").await?.join("\n"),
                 tables: conn.query(TABLES).await?,
+                collations: conn.query(COLLATIONS).await?.into_iter().collect(),
+                channel: channel_status(&mut conn).await?,
+                accounts: unless_refused(conn.query(ACCOUNTS).await)?,
             };
             conn.disconnect().await.map(|()| server)
         };
@@ -165,6 +227,81 @@ impl OldServer {
         all
     }
 
+    pub fn collation(&self, database: &str) -> &str {
+        self.collations.get(database).map_or("", String::as_str)
+    }
+
+    /// The tables that it lacks, or whose columns have other types or collations. Replication copies their bytes.
+    pub fn different_tables(&self, ours: &[TableColumns]) -> Vec<String> {
+        let different = ours
+            .iter()
+            .filter(|it| self.column_sums.get(&it.table) != Some(&it.sum));
+        different.map(|it| it.table.clone()).collect()
+    }
+
+    pub fn executed(&self) -> GtidSet {
+        self.variable("gtid_executed").parse().unwrap_or_default()
+    }
+
+    /// The transactions that it has not got by replication.
+    pub fn own_transactions(&self) -> GtidSet {
+        self.executed().of_server(self.variable("server_uuid"))
+    }
+
+    pub fn lag_ms(&self) -> Option<u64> {
+        let seconds = self.channel.get("Seconds_Behind_Source")?;
+        seconds.parse::<u64>().ok().map(|it| it * 1_000)
+    }
+
+    /// The reasons why it could not replicate from tablets of these versions.
+    pub fn against_way_back(&self, versions: &[String]) -> Vec<String> {
+        let (version, mut all) = (self.variable("version"), Vec::new());
+        if self.variable("gtid_mode") != "ON" {
+            all.push(
+                "it does not use GTIDs, and a router serves its binary log only by GTIDs"
+                    .to_owned(),
+            );
+        }
+        if let Some(ours) = versions.iter().find(|it| series(it) != series(version)) {
+            all.push(format!(
+                "it runs MySQL {version}, which cannot replicate from the newer release series of {ours}"
+            ));
+        }
+        all
+    }
+
+    /// The reasons why it might not get every write, or not keep them apart from others.
+    pub fn against_return(&self) -> Vec<String> {
+        let field = |name: &str| self.channel.get(name).map_or("", String::as_str);
+        let mut all = Vec::new();
+        if self.variable("read_only") != "ON" {
+            all.push("the old server accepts writes".to_owned());
+        }
+        if self.channel.is_empty() {
+            all.push("the old server does not replicate: run `vtctl replica-set open --replicate-back` again, and its statements there".to_owned());
+            return all;
+        }
+        for thread in ["IO", "SQL"] {
+            if field(&format!("Replica_{thread}_Running")) != "Yes" {
+                let error = field(&format!("Last_{thread}_Error"));
+                let reason = if error.is_empty() {
+                    "run START REPLICA there"
+                } else {
+                    error
+                };
+                all.push(format!(
+                    "the old server's replication {thread} thread is not running: {reason}"
+                ));
+            }
+        }
+        let is_filter =
+            |(name, value): (&String, &String)| name.starts_with("Replicate_") && !value.is_empty();
+        if self.channel.iter().any(is_filter) || self.variable("replica_skip_errors") != "OFF" {
+            all.push("the old server has a replication filter or replica_skip_errors, so it may lack writes".to_owned());
+        }
+        all
+    }
+
     fn against_dump(&self, made: &DumpPosition) -> Option<String> {
         let executed = self.variable("gtid_executed").parse::<GtidSet>().ok();
         match (self.position(made), executed) {
@@ -217,6 +354,40 @@ mod tests {
     const UUID: &str = "aaaaaaaa-0000-0000-0000-000000000000";
 
     #[test]
+    fn applications_return_only_to_a_read_only_server_that_replicates_everything() {
+        for (setting, expected) in [
+            ("", ""),
+            ("read_only=OFF", "accepts writes"),
+            (
+                "Replica_IO_Running=Connecting",
+                "IO thread is not running: run START",
+            ),
+            (
+                "Replica_SQL_Running=No;Last_SQL_Error=no such row",
+                "running: no such row",
+            ),
+            ("Replicate_Do_DB=shop", "replication filter"),
+            ("replica_skip_errors=1062", "replica_skip_errors"),
+        ] {
+            let settings = format!(
+                "read_only=ON;replica_skip_errors=OFF;Replica_IO_Running=Yes;Replica_SQL_Running=Yes;Replicate_Do_DB=;{setting}"
+            );
+            let pairs = settings.split(';').filter_map(|it| it.split_once('='));
+            let variables = BTreeMap::from_iter(pairs.map(|it| (it.0.into(), it.1.into())));
+            let server = OldServer {
+                channel: variables.clone(),
+                variables,
+                ..OldServer::default()
+            };
+            let found = server.against_return().join("\n");
+            assert!(
+                found.contains(expected) && found.is_empty() == expected.is_empty(),
+                "{setting}: {found}"
+            );
+        }
+    }
+
+    #[test]
     fn obstacles_to_replicating_from_an_external_mysql_server_are_reported_in_advance() {
         let dump = |last: u32| DumpPosition {
             file: None,
@@ -256,6 +427,7 @@ mod tests {
                 grants: variables["grants"].clone(),
                 tables: vec![("shop".into(), "t".into(), Some(variables["engine"].clone()))],
                 variables,
+                ..OldServer::default()
             };
             let found = server
                 .obstacles(&server.databases(), dump.as_ref(), &["8.4.5".into()])

@@ -1,0 +1,222 @@
+//! Rehearses an ALTER TABLE, its copy and its switch on empty tables, in a schema that is not replicated.
+
+use vt_proto::{
+    wire::{SchemaChangeMethod as Method, WorkflowCheckResult as Checked},
+    workflow,
+};
+use vt_sql::ddl::TableChange;
+
+use super::copies::Copies;
+use super::method::method;
+use super::survey::{measure, obstacles};
+use super::{AlterTable, plan_copies};
+use crate::apply::keys::job::Job;
+use crate::apply::keys::ties::equip;
+use crate::error::{Error, Result};
+use crate::frame::dictionary::is_named;
+use crate::frame::session::Session;
+use crate::plan::{
+    cascades::graph::Graph,
+    flow::Flow,
+    identity::UNINDEXED_ROWS_MAX,
+    table::{Name, joined, literal},
+    ties::{Ties, widen},
+};
+
+/// The most rows for each value of an index that is not unique. Each changed row makes the engine read them all.
+const ROWS_PER_VALUE_MAX: u64 = 20_000;
+/// From this number of children on, the pause of a switch is worth a warning.
+const MANY_CHILDREN: usize = 10;
+/// MySQL's errors for a change of a column that a foreign key connects with another.
+const BREAKS_KEY: [u16; 3] = [1832, 1833, 3780];
+
+pub struct Rehearsal<'a> {
+    pub job: &'a Job,
+    pub copies: Copies<'a>,
+    pub record: workflow::AlterTable,
+    pub checked: Checked,
+    /// The statement adds an AUTO_INCREMENT column.
+    pub needs_copy: bool,
+}
+
+impl Rehearsal<'_> {
+    /// Turns an error that is not temporary into a problem.
+    pub fn note<T>(&mut self, outcome: Result<T>) -> Result<Option<T>> {
+        match outcome {
+            Err(error) if error.is_temporary() => Err(error),
+            Err(error) => {
+                let text = error
+                    .to_string()
+                    .replace(self.copies.schema, self.job.workflow.keyspace.as_str());
+                self.checked.problems.push(text);
+                Ok(None)
+            }
+            Ok(value) => Ok(Some(value)),
+        }
+    }
+
+    async fn empty_schema(&self, session: &mut Session) -> Result<()> {
+        session.drop_schema(0, self.copies.schema).await?;
+        session
+            .create_schema(0, self.copies.schema, self.copies.home)
+            .await
+    }
+
+    pub async fn run(&mut self, session: &mut Session, change: &TableChange) -> Result<Method> {
+        self.empty_schema(session).await?;
+        let ties = self
+            .copies
+            .create(session, std::slice::from_ref(change))
+            .await?;
+        let [old, new] =
+            [self.copies.home, self.copies.schema].map(|it| Name::new(it, &change.table));
+        let (before, after) = (session.table(&old).await?, session.table(&new).await?);
+        for (table, types) in widen::further_columns(&ties, &before, &after) {
+            let name = if table == change.table {
+                new.clone()
+            } else {
+                Name::new(self.copies.home, &table)
+            };
+            let statement = widen::statement(&table, &session.definition(&name).await?, &types);
+            self.record.further_statements.push(statement);
+            let columns = joined(types.keys().map(|it| format!("{table}.{it}")), ", ");
+            self.checked
+                .warnings
+                .push(format!("a foreign key needs {columns} to be widened too"));
+            self.checked.replica_problem = format!("it also widens {columns}");
+            if table != change.table {
+                measure(session, self.job, &table, &mut self.checked).await?;
+            }
+        }
+        let copied = self.rehearse_copy(session, ties.clone()).await;
+        self.empty_schema(session).await?;
+        let widens = !self.record.further_statements.is_empty();
+        let found = match method(
+            session,
+            &self.copies,
+            &self.job.places.old_homes,
+            change,
+            &ties,
+        )
+        .await
+        {
+            Err(error) if widens && error.code().is_some_and(|it| BREAKS_KEY.contains(&it)) => {
+                Method::Online
+            }
+            other => other?,
+        };
+        self.note(copied)?;
+        Ok(found)
+    }
+
+    /// Plans the copy in both directions, and creates the triggers as a switch would. `ties` are those of the user's
+    /// statement alone, whose copy exists.
+    async fn rehearse_copy(&mut self, session: &mut Session, mut ties: Ties) -> Result<()> {
+        let changes = AlterTable(self.record.clone()).changes(session).await?;
+        if !self.record.further_statements.is_empty() {
+            let mut problems = obstacles(session, self.job, &changes).await?;
+            problems.retain(|it| !self.checked.problems.contains(it));
+            self.checked.problems.extend(problems);
+            self.empty_schema(session).await?;
+            ties = self.copies.create(session, &changes).await?;
+        }
+        self.copies.connect(session, &ties).await?;
+        self.check_switch(session, &ties).await?;
+        equip(session, &ties).await?;
+        for trigger in &ties.triggers {
+            let statements = trigger.create(&Name::new(self.copies.schema, &trigger.table), "");
+            let created = session.create_with(&statements).await;
+            created.map_err(|error| {
+                Error::Stop(format!(
+                    "trigger {} would no longer work; change it first. MySQL says: {error}.",
+                    trigger.name
+                ))
+            })?;
+        }
+        let schemas = [self.copies.home, self.copies.schema].map(|it| [it.to_owned()]);
+        for side in 0..2 {
+            let mut plan =
+                plan_copies(session, &changes, [&schemas[0], &schemas[1]], &ties).await?;
+            if side == 0 {
+                for flow in &mut plan.flows {
+                    self.check_flow(session, flow).await?;
+                }
+            }
+            plan.ties = ties.clone();
+            self.job.rehearse_cascades(session, plan, side).await?;
+        }
+        let children = ties.children().len();
+        if children >= MANY_CHILDREN {
+            self.checked.warnings.push(format!(
+                "the switch alters {children} tables that refer to it, so writes pause for longer"
+            ));
+        }
+        self.record.related_tables = Graph::new(&ties).related().into_iter().collect();
+        self.record.hides_tables = ties.hides_tables();
+        Ok(())
+    }
+
+    /// Fails if MySQL would refuse a statement of the switch.
+    async fn check_switch(&self, session: &mut Session, ties: &Ties) -> Result<()> {
+        for table in ties.neighbours() {
+            if !session.exists(&Name::new(self.copies.home, &table)).await? {
+                return Err(Error::Stop(format!(
+                    "a foreign key refers to table {table}, which does not exist"
+                )));
+            }
+        }
+        for table in ties.tables.iter().filter(|_| ties.matter()) {
+            let [old, new] = [self.copies.home, self.copies.schema].map(|it| Name::new(it, table));
+            let sides = [&session.table(&old).await?, &session.table(&new).await?];
+            let constraints = [
+                session.constraints(&old).await?,
+                session.constraints(&new).await?,
+            ]
+            .concat();
+            let names = constraints.iter().filter_map(|it| it.split('`').nth(1));
+            let problem = ties
+                .collation_problem(table, sides)
+                .or_else(|| ties.name_problem(table, names));
+            problem.map_or(Ok(()), |it| Err(Error::Stop(it)))?;
+        }
+        Ok(())
+    }
+
+    async fn check_flow(&mut self, session: &mut Session, flow: &mut Flow) -> Result<()> {
+        flow.environment = session.environment(&self.copies.settings).await?;
+        flow.environment_problem()
+            .map_or(Ok(()), |it| Err(Error::Stop(it)))?;
+        if let Some(column) = flow.unrepeatable_column() {
+            self.checked.replica_problem = format!("column {column} would get other values there");
+        }
+        if let Some(column) = flow.new_numbers() {
+            self.needs_copy = true;
+            if self.copies.home.contains('$') {
+                return Err(Error::Stop(format!(
+                    "each shard would give the new column {column} the same numbers"
+                )));
+            }
+        }
+        let (key, source) = (&flow.source_key, &flow.sources[0]);
+        if key.is_unique {
+            return Ok(());
+        }
+        let sql = format!(
+            "SELECT cardinality FROM information_schema.statistics WHERE {} AND index_name = {} AND seq_in_index = {}",
+            is_named(source),
+            literal(&key.index),
+            key.indexed
+        );
+        let (values, (rows, _)) = (session.number(&sql).await?, session.size(source).await?);
+        if key.indexed == 0 {
+            self.checked.rows_max = UNINDEXED_ROWS_MAX;
+        }
+        if rows > UNINDEXED_ROWS_MAX && rows / values.max(1) > ROWS_PER_VALUE_MAX {
+            return Err(Error::Stop(format!(
+                "table {} has no index with many different values that the change keeps; add one first, with LOCK=NONE",
+                flow.table
+            )));
+        }
+        Ok(())
+    }
+}
