@@ -12,7 +12,7 @@ from movement.names import quoted
 from movement.session import HOST
 from movement.twins import LENIENT
 
-from .life import CODE, GROUP, ID, PART
+from .life import CODE, GROUP, ID, PART, VIEW
 from .world import Refusal, World, fields_of
 
 
@@ -42,6 +42,16 @@ def router(world: World) -> None:
     with world.reader() as reader:
         for it in world.contents():
             it.expect(it.read(reader, world.keyspace), "through a router")
+        if any("CREATE VIEW" in it for table in world.life.tables for it in table.programs):
+            same_rows(reader.rows(f"SELECT * FROM {VIEW}"), world.plain.rows(f"SELECT * FROM {world.twin}.{VIEW}"), "the view")
+
+
+def old_server(world: World) -> None:
+    if old := world.old_server:
+        if not old.vtctl("show")["way_back"]["read_only"]:
+            old.catch_up()
+        for it in world.contents(with_generated=False):
+            it.expect(it.read(old.root, world.home), "on the old server")
 
 
 def keys(world: World) -> None:

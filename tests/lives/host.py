@@ -36,8 +36,10 @@ class Host(ExitStack):
         stage = Stage(self.cluster)
         world = World(stage, self.socket, life)
         Player(world, checks).play()
-        if "steps" in world.outcome.differences and "timed out" in world.outcome.differences["steps"]:
-            # Whatever hangs would hold up the next life too.
+        if life.moves_in:
+            stage.close()
+        if life.moves_in or "timed out" in world.outcome.differences.get("steps", ""):
+            # A way back, or whatever hangs, would hold up the next life too.
             self.servers = None
             return world.outcome
         try:

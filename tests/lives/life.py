@@ -7,10 +7,12 @@ import json
 from dataclasses import asdict, dataclass, field, is_dataclass
 from typing import Any, get_args, get_origin, get_type_hints
 
-# Every table has these columns. ID is unique, CODE can be, GROUP is shared by several rows, and updates raise COUNT.
+# Every table has these columns. ID is unique unless the table has no key, CODE can be, GROUP is shared by several rows, and updates raise COUNT.
 ID, GROUP, CODE, COUNT = "id", "Group", "code", "n"
 # A further column of the primary key, in some tables.
 PART = "key part"
+# A view of the first table, in some lives.
+VIEW = "counts"
 
 
 @dataclass(frozen=True)
@@ -31,6 +33,10 @@ class Table:
     # The table whose ID this one's GROUP refers to, and the actions of that foreign key.
     parent: str = ""
     actions: str = ""
+    # The name of that key, unless MySQL chooses it.
+    key_name: str = ""
+    # The statements that create its triggers and views.
+    programs: list[str] = field(default_factory=list)
 
     def column(self, name: str) -> Column:
         return next(it for it in self.columns if it.name == name)
@@ -90,6 +96,15 @@ class Alter:
     undo: str = ""
     client: int = 0
 
+    @property
+    def adds_key(self) -> bool:
+        """Whether the rows may break what it adds."""
+        return any(it in self.clauses for it in ("ADD UNIQUE", "ADD PRIMARY", "FOREIGN KEY ("))
+
+    @property
+    def changes_id(self) -> bool:
+        return self.clauses.startswith(f"MODIFY {ID} ")
+
 
 @dataclass(frozen=True)
 class Step:
@@ -99,6 +114,8 @@ class Step:
     choice: int = 0
     layout: Layout = field(default_factory=Layout)
     alter: Alter = field(default_factory=Alter)
+    # InnoDB's estimates are raised first, so that several workers copy the tables.
+    seems_large: bool = False
 
 
 @dataclass(frozen=True)
@@ -117,10 +134,12 @@ class Life:
     replica_sets: list[str]
     clients: list[Client]
     steps: list[Step]
+    # The keyspace is migrated from a server that replicates from it afterwards.
+    moves_in: bool = False
 
     @property
     def needs_empty_set(self) -> bool:
-        return any(it.kind == "clone" for it in self.steps)
+        return self.moves_in or any(it.kind == "clone" for it in self.steps)
 
 
 def to_json(life: Life) -> str:

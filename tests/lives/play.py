@@ -16,7 +16,7 @@ from .workflows import AlterOperator, Operator
 from .world import Refusal, World
 from .writers import Writers
 
-AFTER_PHASES = ("tablets", "router", "mysqldump", "stream")
+AFTER_PHASES = ("tablets", "router", "mysqldump", "stream", "old_server")
 AFTER_STEPS = ("keys", "export", "restore")
 CHECKS = AFTER_PHASES + AFTER_STEPS
 # After a difference in these, the two sides cannot be compared any further.
@@ -29,7 +29,7 @@ class Player:
         self.writers, self.restores = Writers(world), Restores(world)
         self.stream: Stream | None = None
         self.checks: dict[str, Callable[[], None]] = {
-            it.__name__: partial(it, world) for it in (checks.tablets, checks.router, checks.mysqldump, checks.keys, checks.export)
+            it.__name__: partial(it, world) for it in (checks.tablets, checks.router, checks.mysqldump, checks.keys, checks.export, checks.old_server)
         }
         self.checks["restore"] = lambda: self.restores.check(self.restores.remember())
 
@@ -40,13 +40,18 @@ class Player:
             if "stream" in self.chosen:
                 self.stream = Stream(world)
                 self.checks["stream"] = self.stream.check
-            if "restore" in self.chosen or any(it.kind.startswith("restore") for it in world.life.steps):
+            if "restore" in self.chosen and not world.old_server or any(it.kind.startswith("restore") for it in world.life.steps):
                 self.restores.back_up()
             for step in world.life.steps:
                 if self.is_over():
                     break
                 world.outcome.steps_begun += 1
                 self.step(step)
+            if world.old_server and not self.is_over():
+                world.place = "the return to the old server"
+                world.old_server.take_back()
+                world.outcome.done["return"] += 1
+                self.check(["old_server"])
 
     def is_over(self) -> bool:
         return not FINAL.isdisjoint(self.world.outcome.differences)
@@ -54,6 +59,9 @@ class Player:
     def check(self, names: Collection[str]) -> None:
         world = self.world
         for name in names:
+            # No keyspace can be restored into a replica set that has a way back.
+            if name == ("restore" if world.old_server else "old_server"):
+                continue
             if name in self.chosen and name not in world.outcome.differences and not self.is_over():
                 world.note(f"checking {name}")
                 with world.checking(name):
@@ -100,6 +108,8 @@ class Player:
             self.world.keyspace = self.world.home
             self.writers.close()
             self.writers.connect()
+        if phase.command == "start" and operator.step.seems_large:
+            self.world.inflate_estimates()
         with self.writing(operator.step, phase):
             operator.begin(phase.command)
             self.cause_fault(operator.step, phase)

@@ -114,6 +114,8 @@ CUTS: list[Cut] = [
     fewer_tables,
     *(inside(it, shorter) for it in WRITES),
     fewer_columns,
+    inside("tables.*.programs", shorter),
+    inside("steps.*.seems_large", becomes(False)),
     *(inside(f"{it}.*.statements", not_empty) for it in WRITES),
     *(inside(f"{it}.*.statements.*.rows", not_empty) for it in WRITES),
     inside("clients.*", becomes(Client())),

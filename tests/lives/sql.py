@@ -12,7 +12,8 @@ MAINTENANCE = ("TRUNCATE", "ANALYZE", "OPTIMIZE")
 
 
 def foreign_key(table: Table) -> str:
-    return f"FOREIGN KEY ({quoted(GROUP)}) REFERENCES {quoted(table.parent)} ({ID}) {table.actions}"
+    name = f"CONSTRAINT {table.key_name} " if table.key_name else ""
+    return f"{name}FOREIGN KEY ({quoted(GROUP)}) REFERENCES {quoted(table.parent)} ({ID}) {table.actions}"
 
 
 def create_table(table: Table) -> str:

@@ -1,4 +1,4 @@
-"""A consumer that keeps a copy of the tables by their keys: the plain server applies the row events of the keyspace's log."""
+"""A consumer that keeps a copy of the tables by their keys: the plain server applies the row events and ALTERs of the keyspace's log."""
 
 import re
 
@@ -8,8 +8,7 @@ from movement.scenarios.streams import GTID, Consumer
 from movement.session import HOST, Session
 
 from .life import ID, Client
-from .sql import foreign_key
-from .world import Refusal, World
+from .world import Refusal, World, fields_of
 from .writers import ask
 
 NO_SUCH_TABLE = 1146
@@ -32,9 +31,9 @@ class Stream(Consumer):
             name, columns = quoted(table.name), ", ".join(quoted(it.name) for it in world.fields[table.name] if not it.is_generated)
             plain.run(f"CREATE TABLE {name} LIKE {world.twin}.{name}", f"ALTER TABLE {name} DROP KEY by_code")
             plain.run(f"INSERT INTO {name} ({columns}) SELECT {columns} FROM {world.twin}.{name} ORDER BY {ID}")
-            if table.actions:
-                # InnoDB does not log what a cascade changes.
-                plain.run(f"ALTER TABLE {name} ADD {foreign_key(table)}")
+            # InnoDB does not log what a cascade changes.
+            for key in world.foreign_keys(table.name) if table.actions else []:
+                plain.run(f"ALTER TABLE {name} ADD {key}")
         with Session(host=HOST, port=world.port(0), user=self.user, password=self.cluster.password) as session:
             self.position = [session.rows("SHOW MASTER STATUS" if self.cluster.version < (8, 2) else "SHOW BINARY LOG STATUS")[0][4]]
         world.is_redefined, self.is_spread = False, len(world.replica_sets()) > 1
@@ -56,6 +55,9 @@ class Stream(Consumer):
             self.begin()
             return
         self.apply()
+        for table, fields in world.fields.items():
+            columns = [[(it.name, *it.definition[:2]) for it in side] for side in (fields_of(world.plain, self.keyspace, table), fields)]
+            equal(*columns, f"the columns of {table} at the stream's consumer")
         for it in world.contents(with_generated=False):
             it.expect(it.read(world.plain, self.keyspace), "at the stream's consumer")
 
@@ -63,7 +65,11 @@ class Stream(Consumer):
         self.is_spread |= len(self.world.replica_sets()) > 1
         # A row that changes its replica set can arrive before it has left. Elsewhere a repeated change is an error.
         with self.world.direct(Client(variables={"rbr_exec_mode": "IDEMPOTENT" if self.is_spread else "STRICT"})) as session:
-            for sql in re.findall(r"(?m)^BINLOG '\n[^']*'", self.text):
+            for sql in re.findall(r"(?m)^(?:BINLOG '\n[^']*'|ALTER TABLE .*)", self.text):
+                if sql.startswith("ALTER"):
+                    self.world.plain.run(f"USE {self.keyspace}", sql)
+                    self.world.outcome.done["ALTERs from the stream"] += 1
+                    continue
                 answer = ask(session, sql)
                 if not (answer.error == NO_SUCH_TABLE and re.search(r"\.lookup\d", answer.message)):
                     equal(answer.message, "", "the error of applying the stream")

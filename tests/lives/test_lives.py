@@ -44,6 +44,12 @@ class Drawing(unittest.TestCase):
         kinds = {"alter", "alter in session", "shard", "split", "merge", "copy", "clone", "move tables", "kill", "restore the past"}
         self.assertLessEqual(kinds, {it.kind for life in LIVES for it in life.steps})
 
+    def test_a_few_lives_have_every_kind_of_key_and_program(self) -> None:
+        drawn = "".join(f"{life.tables} {[it.alter for it in life.steps]}" for life in LIVES)
+        for words in ("SET NULL", "AFTER DELETE", "CREATE VIEW", "DEFAULT '0000", "ADD PRIMARY KEY", "MODIFY id", "ADD CONSTRAINT"):
+            self.assertIn(words, drawn)
+        self.assertTrue(any(it.moves_in for it in LIVES))
+
     def test_shards_can_enforce_every_unique_key(self) -> None:
         for life in LIVES:
             for vschema in filter(None, (it.layout.vschema for it in life.steps)):

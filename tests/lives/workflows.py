@@ -8,11 +8,12 @@ from movement.expect import Failure, equal, expect, until
 from movement.names import quoted
 from movement.workflow import Workflow
 
-from .life import Client, Step
+from .life import GROUP, Client, Step
 from .world import NOT_SUPPORTED, Refusal, World
 from .writers import Answer, ask
 
 POSTPONED = ("--postpone", "--no-wait")
+ZERO_DATE_MODES = "NO_ZERO_DATE|NO_ZERO_IN_DATE|TRADITIONAL"
 
 
 class Operator:
@@ -125,13 +126,30 @@ class AlterOperator(Operator):
 
     def alter_twin(self, clauses: str) -> str:
         """Returns MySQL's error."""
-        with self.world.direct(self.client) as session:
+        world, alter = self.world, self.step.alter
+        # A workflow widens the columns that refer to an id together with it.
+        children = [it for it in world.life.tables if it.parent == alter.table and alter.changes_id and self.workflow]
+        keys = [(it, key) for it in children for key in world.foreign_keys(it.name)]
+        with world.direct(self.client) as session:
+            for child, key in keys:
+                world.plain.run(f"ALTER TABLE {world.twin}.{quoted(child.name)} DROP FOREIGN KEY {key[len('CONSTRAINT ') : key.index(' FOREIGN KEY')]}")
             answer = ask(session, self.head + clauses)
-            if self.workflow and "MODIFY" not in clauses and re.search(r"Incorrect date(time)? value", answer.message):
+            if self.workflow and "Invalid default value" in answer.message:
+                # A copy keeps a zero date as a default.
+                session.run(f"SET sql_mode = REGEXP_REPLACE(@@sql_mode, '{ZERO_DATE_MODES}', '')")
+                answer = ask(session, self.head + clauses)
+            if self.workflow and ("MODIFY" not in clauses or alter.changes_id) and re.search(r"Incorrect date(time)? value", answer.message):
                 # Invalid dates survive a copy that does not convert them.
                 session.run("SET sql_mode = 'ALLOW_INVALID_DATES'")
                 answer = ask(session, self.head + clauses)
-        self.world.read_definitions()
+        for child, key in keys:
+            column = f"{quoted(GROUP)} {clauses.split()[2]} {child.column(GROUP).options}"
+            world.plain.run(f"USE {world.twin}", *(f"ALTER TABLE {quoted(child.name)} {it}" for it in (f"MODIFY {column}", f"ADD {key}")))
+        was_redefined = world.is_redefined
+        world.read_definitions()
+        if self.workflow and alter.undo and not alter.adds_key and not keys and "TIMESTAMP" not in alter.clauses:
+            # The stream's consumer gets the statement, and the same values from it.
+            world.is_redefined = was_redefined
         return answer.message
 
     def finish(self, command: str, error: str) -> None:
@@ -144,7 +162,7 @@ class AlterOperator(Operator):
     def explain(self, command: str, error: str) -> None:
         assert self.workflow
         alter = self.step.alter
-        expect(not alter.undo or "UNIQUE" in alter.clauses, f"the workflow has stopped: {error}")
+        expect(not alter.undo or alter.adds_key, f"the workflow has stopped: {error}")
         if self.workflow.show()["switched"]:
             raise Failure(f"the way back has stopped: {error}")
         # The row that it names may have changed since.

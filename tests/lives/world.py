@@ -15,8 +15,9 @@ import pymysql
 from movement.cluster import USER
 from movement.expect import PATIENCE_SECONDS, CommandError, Failure, same_rows
 from movement.names import quoted
+from movement.old_server import OldServer
 from movement.session import HOST, Session
-from movement.stage import Stage
+from movement.stage import SERIALS, Stage
 from movement.twins import LENIENT, exact_value
 
 from .life import Client, Life
@@ -94,22 +95,52 @@ class World:
         self.fields: dict[str, list[Field]] = {}
         # DDL has run since the stream's consumer copied the tables.
         self.is_redefined = False
+        self.old_server: OldServer | None = None
 
     def create(self) -> None:
         life = self.life
         options = [f"--replica-set={it}" for it in life.replica_sets]
         if self.vschema:
             options += ["--sharded", f"--shards={life.layout.shards}"]
-        self.keyspace = self.home = self.new_keyspace(*options)
+        self.keyspace = self.home = self.move_in() if life.moves_in else self.new_keyspace(*options)
         self.twin = self.empty_schema(f"{self.keyspace}_plain")
         if self.vschema:
             self.vtctl("vschema", "apply", "--keyspace", self.keyspace, "-", stdin=json.dumps(self.vschema))
-        with self.routed(Client()) as routed, self.direct(Client()) as direct:
-            for sql in [*create_lookups(self.vschema, life.tables), *map(create_table, life.tables)]:
+        has_zero_default = any("DEFAULT '0000" in it.options for table in life.tables for it in table.columns)
+        client = Client(variables={"sql_mode": "'STRICT_ALL_TABLES'"} if has_zero_default else {})
+        programs = [it for table in life.tables for it in table.programs]
+        with self.routed(client) as routed, self.direct(client) as direct:
+            for sql in [*create_lookups(self.vschema, life.tables), *map(create_table, life.tables), *programs]:
                 self.note(sql)
                 direct.run(sql)
                 routed.run(sql)
         self.read_definitions()
+
+    def move_in(self) -> str:
+        """The keyspace comes empty, and the old server gets its tables by the way back."""
+        settings = [f"--{name}={value}" for name, value in self.life.servers.settings.items()]
+        old = self.old_server = OldServer(self.stage, f"{self.life.prefix.lower()}{next(SERIALS)}", *settings)
+        old.root.run("CREATE TABLE placeholder (id INT PRIMARY KEY)", LENIENT)
+        old.follow(by_clone=False)
+        old.open()
+        with self.cluster.application(old.database) as session:
+            session.run("DROP TABLE placeholder")
+        return old.database
+
+    def foreign_keys(self, table: str) -> list[str]:
+        """The clauses that the table has on the plain server at present."""
+        shown = self.plain.rows(f"SHOW CREATE TABLE {self.twin}.{quoted(table)}")[0][1]
+        return re.findall(r"(?m)^  (CONSTRAINT .* FOREIGN KEY .*?),?$", shown)
+
+    def inflate_estimates(self) -> None:
+        """Makes the primaries take the tables for large, until InnoDB counts again."""
+        for name in self.replica_sets():
+            with self.cluster.admin(self.cluster.primary(name)) as admin:
+                admin.run("SET sql_log_bin = 0", f"UPDATE mysql.innodb_table_stats SET n_rows = 60000 WHERE database_name REGEXP '(?i)^{self.home}(@|$)'")
+                tables = admin.rows(
+                    f"SELECT table_schema, table_name FROM information_schema.tables WHERE table_type = 'BASE TABLE' AND table_schema REGEXP '(?i)^{self.home}([$]|$)'"
+                )
+                admin.run(f"FLUSH LOCAL TABLES {', '.join('.'.join(map(quoted, it)) for it in tables)}")
 
     def new_keyspace(self, *options: str) -> str:
         name = self.stage.keyspace(*options, prefix=self.life.prefix)

@@ -16,7 +16,7 @@ from pathlib import Path
 
 import pymysql
 
-from . import commit_times, move_times, scenarios
+from . import commit_times, move_times, real_schemas, scenarios
 from .cluster import Cluster
 from .expect import Failure, NotPlayed
 from .stage import SCENARIOS, Scenario, Stage
@@ -79,6 +79,7 @@ def main() -> int:
     parser.add_argument("--list", action="store_true", help="name the scenarios, and play none")
     parser.add_argument("--time-commits", action="store_true", help="measure atomic commits, and play no scenario")
     parser.add_argument("--time-moves", type=int, metavar="MIB", help="measure moves of so much data, and play no scenario")
+    parser.add_argument("--schemas", nargs="+", type=Path, metavar="FILE", help="change every table that these SQL files create, and play no scenario")
     parser.add_argument("--cluster", type=Path, metavar="DIR", help="use this running local cluster of two replica sets")
     parser.add_argument("--own-mount", action="store_true", help=argparse.SUPPRESS)
     arguments = parser.parse_args()
@@ -94,6 +95,12 @@ def main() -> int:
         return 0
     for ending in (signal.SIGTERM, signal.SIGHUP):
         signal.signal(ending, signal.default_int_handler)
+    if arguments.schemas:
+        with running_cluster(arguments.own_mount, (1, 2)) as cluster:
+            is_right = real_schemas.play(cluster, arguments.schemas)
+            if not is_right:
+                keep_logs(cluster, "schemas")
+        return int(not is_right)
     if arguments.time_commits or arguments.time_moves:
         # On a real disk, because a commit mostly waits for fsync.
         with running_cluster(wants_own_mount=False) as cluster, Stage(cluster) as stage:

@@ -1,11 +1,13 @@
 """Tables, the values of their columns, and changes of their definitions."""
 
 import re
+from dataclasses import replace
 
 from movement import samples
 from movement.names import quoted
 
-from ..life import CODE, COUNT, GROUP, ID, PART, Alter, Column, Table
+from ..life import CODE, COUNT, GROUP, ID, PART, VIEW, Alter, Column, Table
+from ..sql import foreign_key
 from .dice import Dice
 
 TABLE_NAMES = ["item", "Orders", "LineItem", "select", "größe", "Café", "two words", "a`b", "x-1", "7up", "t$1", "it's"]
@@ -25,6 +27,9 @@ VALUES = samples.KEYS | samples.OTHERS | samples.VECTOR | COMMON
 TYPES = [it for it in VALUES if "😀" not in it and it not in samples.VECTOR]
 INVALID = re.compile(r"-00[-']|-02-3|no member|'2038-")
 UNIQUE_CODE = f"UNIQUE KEY by_code ({CODE})"
+ZERO_DEFAULT = "NULL DEFAULT '0000-00-00 00:00:00'"
+ACTIONS = ["", "ON DELETE CASCADE", "ON DELETE CASCADE ON UPDATE CASCADE"]
+SET_NULL = "ON DELETE SET NULL ON UPDATE CASCADE"
 
 # By the first word of a type: what can be computed from it, with the result's type.
 FUNCTIONS = {
@@ -80,7 +85,8 @@ def draw_table(dice: Dice, name: str, parent: Table | None, types: list[str], ha
         keys = [f"PRIMARY KEY ({', '.join(dice.sample([ID, quoted(PART) + dice.choice(['', '', ' DESC'])], 2))})", f"UNIQUE KEY by_id ({ID})"]
     keys += [f"KEY by_group ({quoted(GROUP)})", UNIQUE_CODE if dice.chance(0.7) else f"KEY by_code ({CODE})"]
     for column in dice.sample(COLUMN_NAMES, dice.randint(2, 8)):
-        columns.append(Column(column, dice.choice(dice.choice([types, list(COMMON)])), "NULL INVISIBLE" if dice.chance(0.1) else "NULL"))
+        kind = dice.choice(dice.choice([types, list(COMMON)]))
+        columns.append(Column(column, kind, dice.weighted({"NULL": 9, "NULL INVISIBLE": 1, ZERO_DEFAULT: 3 * (kind == "DATETIME(3)")})))
     for at, source in enumerate(columns[3:]):
         # If sessions in several zones compute a column from a TIMESTAMP, MySQL's own rebuild of the table changes it.
         if family(source) in FUNCTIONS and (has_one_zone if family(source) == "TIMESTAMP" else dice.chance(0.25)):
@@ -91,18 +97,70 @@ def draw_table(dice: Dice, name: str, parent: Table | None, types: list[str], ha
     if dice.chance(0.2):
         keys.append(f"KEY computed (({COUNT} + 1))")
     options = dice.choice(["", "", "CHARSET latin1", "ROW_FORMAT = COMPACT", "COLLATE utf8mb4_bin"])
-    actions = dice.choice(["", "", "ON DELETE CASCADE", "ON DELETE CASCADE ON UPDATE CASCADE"]) if parent else ""
-    return Table(name, columns, keys, options, parent.name if parent else "", actions)
+    if not parent:
+        return Table(name, columns, keys, options)
+    return Table(name, columns, keys, options, parent.name, dice.choice(ACTIONS), dice.choice(["", f"to_parent{dice.getrandbits(16)}"]))
 
 
-def draw_tables(dice: Dice, has_vectors: bool, has_one_zone: bool) -> list[Table]:
+def with_column(table: Table, name: str, options: str) -> Table:
+    return replace(table, columns=[replace(it, options=options) if it.name == name else it for it in table.columns])
+
+
+def without_unique_keys(dice: Dice, table: Table) -> Table:
+    keys = [f"KEY by_group ({quoted(GROUP)})", f"KEY by_code ({CODE})", *dice.choice([[], [f"KEY by_id ({ID})"]])]
+    return replace(with_column(table, ID, "NOT NULL"), keys=keys)
+
+
+def has_unique_key(table: Table) -> bool:
+    return any(it.startswith(("PRIMARY", "UNIQUE")) for it in table.keys)
+
+
+def draw_programs(dice: Dice, table: Table, number: int, first: Table, stays_unsharded: bool) -> list[str]:
+    """Triggers whose effect shows how often they have fired, but not in which order of the rows."""
+    name, head = quoted(table.name), f"CREATE TRIGGER trigger{number}"
+    programs = [
+        f"{head}a BEFORE UPDATE ON {name} FOR EACH ROW SET NEW.{COUNT} = NEW.{COUNT} + 2",
+        f"{head}b BEFORE INSERT ON {name} FOR EACH ROW SET NEW.{COUNT} = NEW.{COUNT} + 10",
+    ]
+    if table is first:
+        programs.append(f"CREATE VIEW {VIEW} AS SELECT {ID}, {COUNT} FROM {name}")
+    elif stays_unsharded:
+        programs.append(f"{head}c AFTER DELETE ON {name} FOR EACH ROW UPDATE {quoted(first.name)} SET {COUNT} = {COUNT} + 4")
+    return [it for it in programs if dice.chance(0.5)]
+
+
+def draw_tables(dice: Dice, has_vectors: bool, has_one_zone: bool, stays_unsharded: bool, has_programs: bool) -> list[Table]:
+    """Only a keyspace that stays unsharded gets three levels of keys, SET NULL, and a table without a unique key."""
     # The list has the same length on every release, so a seed gives nearly the same life.
     types = [*TYPES, *(samples.VECTOR if has_vectors else ["BLOB"])]
     tables: list[Table] = []
-    for name in dice.sample(TABLE_NAMES, dice.randint(2, 3)):
-        parent = tables[1] if len(tables) == 2 and dice.chance(0.7) else None
-        tables.append(draw_table(dice, name, parent, types, has_one_zone))
+    for name in dice.sample(TABLE_NAMES, dice.randint(2, 3) + stays_unsharded):
+        may_refer = len(tables) >= 1 if stays_unsharded else len(tables) == 2
+        table = draw_table(dice, name, tables[-1] if may_refer and dice.chance(0.8) else None, types, has_one_zone)
+        if stays_unsharded and table.parent and dice.chance(0.25):
+            table = replace(with_column(table, GROUP, "NULL"), actions=SET_NULL)
+        tables.append(table)
+    if stays_unsharded and dice.chance(0.6):
+        tables[-1] = without_unique_keys(dice, tables[-1])
+    if has_programs:
+        return [replace(it, programs=draw_programs(dice, it, at, tables[0], stays_unsharded)) for at, it in enumerate(tables)]
     return tables
+
+
+def draw_key_change(dice: Dice, table: Table, client: int, used: set[tuple[str, str]]) -> Alter | None:
+    """An ALTER of what foreign keys connect, or of what identifies a row."""
+    column, choices = table.column(ID), []
+    if column.type == "INT" and (table.name, ID) not in used:
+        choices.append((f"MODIFY {ID} BIGINT {column.options}", f"MODIFY {ID} INT {column.options}"))
+    if table.key_name:
+        choices.append((f"ADD {foreign_key(table)}", f"DROP FOREIGN KEY {table.key_name}"))
+    if not has_unique_key(table):
+        choices.append((f"ADD PRIMARY KEY ({ID})", "DROP PRIMARY KEY"))
+    if not choices:
+        return None
+    clauses, undo = dice.choice(choices)
+    used.update([(table.name, ID)] if "MODIFY" in clauses else [])
+    return Alter(table.name, clauses, undo, client)
 
 
 def draw_alter(dice: Dice, table: Table, client: int, serial: int, used: set[tuple[str, str]]) -> Alter:
