@@ -9,6 +9,8 @@ use crate::servers::{Changes, ERRORS_OF_WAITING, Lookups, Row, Servers};
 const CONDITIONS_MAX: usize = 1_024;
 /// The most writes in one packet. The router holds all their warnings at once.
 const WRITES_TOGETHER_MAX: usize = 16;
+/// MySQL's ER_DUP_ENTRY.
+const DUPLICATE_ENTRY: u16 = 1062;
 
 impl Changes {
     /// A result with only warnings. `conditions` are rows of SHOW WARNINGS.
@@ -64,7 +66,7 @@ async fn run_in_turn<S: Servers>(
         servers.check_interrupt()?;
         let parts = steps.iter().take(WRITES_TOGETHER_MAX);
         let parts = Vec::from_iter(parts.map_while(|it| match &it.what {
-            StepKind::Part(part) if !it.inserts_one => Some(part),
+            StepKind::Part(part) if !it.inserts_one && !it.meets_duplicate => Some(part),
             _ => None,
         }));
         if parts.len() < 2 {
@@ -108,6 +110,13 @@ async fn run_step<S: Servers>(
     total: &mut Changes,
 ) -> Result<(), S::Error> {
     match &step.what {
+        StepKind::Part(part) if step.meets_duplicate => {
+            match servers.write(Some(part), part.text.bytes.clone()).await {
+                Err(error) if S::error_code(&error) != Some(DUPLICATE_ENTRY) => return Err(error),
+                Ok(changes) if changes.affected_rows > 0 => return Err(Refusal::Confused.into()),
+                _ => {}
+            }
+        }
         StepKind::Part(part) => {
             let changes = servers.write(Some(part), part.text.bytes.clone()).await?;
             if step.inserts_one && changes.affected_rows != 1 {

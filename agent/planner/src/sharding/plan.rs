@@ -198,6 +198,8 @@ pub struct WriteStep {
     /// Whether the step inserts one row, and was planned assuming that no row conflicts with it. See
     /// [`Refusal::Overtaken`].
     pub inserts_one: bool,
+    /// Whether the step is an INSERT that only validates its row and fires its triggers, and then meets a duplicate.
+    pub meets_duplicate: bool,
 }
 
 impl WriteStep {
@@ -207,6 +209,7 @@ impl WriteStep {
             counts,
             twice: false,
             inserts_one: false,
+            meets_duplicate: false,
         }
     }
 }

@@ -187,8 +187,7 @@ fn update_conflict(
     let text = update(insert, given, changes, &conflicts.condition(insert))?;
     let mut step = WriteStep::new(StepKind::Statement(text), true);
     step.twice = true;
-    // The trial would fire the UPDATE triggers a second time.
-    let trial = trial(insert, conflicts, changes)?.filter(|_| !has_triggers);
+    let trial = trial(insert, conflicts, changes, has_triggers)?;
     planned(Route::Steps(trial.into_iter().chain([step]).collect()))
 }
 
@@ -411,12 +410,13 @@ fn as_stored(insert: &Insert<'_, '_>, name: &str, value: &[u8]) -> Result<Vec<u8
     )
 }
 
-/// Runs the statement with a no-op update in the conflicting row's shard, so that MySQL validates the new row as it
-/// does before an update. `None` if no key of the table itself would reject the new row.
+/// Runs the statement with a no-op update in the conflicting row's shard, so that MySQL validates the new row and fires
+/// its INSERT triggers, as it does before an update. `None` if no key of the table itself would reject the new row.
 fn trial(
     insert: &Insert<'_, '_>,
     conflicts: &Conflicts<'_>,
     changes: NodeId,
+    has_triggers: bool,
 ) -> Result<Option<WriteStep>, Refusal> {
     let (statement, tree) = (insert.statement, insert.statement.tree);
     let ([shard], Some(first), true) = (
@@ -428,22 +428,19 @@ fn trial(
     };
     let target = Target::at(&insert.table.keyspace, *shard);
     let mut splices = target.splices(statement, insert.all, Some(*shard))?;
-    let column = quoted(conflicts.identity[0].as_bytes());
-    splices.replace(
-        Span::new(tree.span(first).start, tree.span(changes).end),
-        [
-            &column[..],
-            b" = ",
-            &quoted(&insert.table.name),
-            b".",
-            &column,
-        ]
-        .concat(),
-    );
-    Ok(Some(WriteStep::new(
-        StepKind::Part(target.spliced(statement, splices)),
-        false,
-    )))
+    if has_triggers {
+        // Even a no-op update would fire the UPDATE triggers a second time.
+        splices.replace(tree.span(changes), "");
+    } else {
+        let (table, column) = (&insert.table.name, quoted(conflicts.identity[0].as_bytes()));
+        splices.replace(
+            Span::new(tree.span(first).start, tree.span(changes).end),
+            [&column[..], b" = ", &quoted(table), b".", &column].concat(),
+        );
+    }
+    let mut step = WriteStep::new(StepKind::Part(target.spliced(statement, splices)), false);
+    step.meets_duplicate = has_triggers;
+    Ok(Some(step))
 }
 
 /// Whether the update assigns a column of one of these vindexes.
