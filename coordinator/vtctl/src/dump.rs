@@ -22,7 +22,7 @@ pub use definition::Definition;
 pub use files::Part;
 pub use position::DumpPosition;
 pub use remark::{Remark, Severity};
-pub use session::Settings;
+pub use session::{Session, Settings};
 pub use step::{DumpStep, Effect};
 pub use survey::Survey;
 use text::code;

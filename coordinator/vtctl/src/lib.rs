@@ -29,6 +29,7 @@ mod pki;
 mod progress;
 mod router_tls;
 mod routers;
+mod script;
 mod statements;
 mod synonyms;
 mod tail;

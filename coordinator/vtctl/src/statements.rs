@@ -22,20 +22,6 @@ impl std::fmt::Display for Unfinished {
     }
 }
 
-/// The statements of a text, without delimiters, outer white space and the comments before them.
-pub fn split(text: &str) -> Result<Vec<String>, Unfinished> {
-    let mut splitter = Splitter::new(";");
-    let mut statements = Vec::new();
-    // If lines end with CR alone, split on CR. Otherwise a line comment would extend to the end of the file.
-    let line_end = if text.contains('\n') { '\n' } else { '\r' };
-    for line in text.split_inclusive(line_end) {
-        splitter.push(line.as_bytes(), &mut statements);
-    }
-    statements.extend(splitter.finish()?);
-    let text = |it: Statement| String::from_utf8_lossy(&it.sql).into_owned();
-    Ok(statements.into_iter().map(text).collect())
-}
-
 /// One statement. Bytes, because dumps have binary values in their strings.
 #[derive(Debug, Default)]
 pub struct Statement {
@@ -76,7 +62,12 @@ impl Splitter {
     }
 
     /// Processes one line, including its line ending, and appends the statements that end in it.
-    pub fn push(&mut self, mut rest: &[u8], statements: &mut Vec<Statement>) {
+    pub fn push(&mut self, line: &[u8], statements: &mut Vec<Statement>) {
+        self.push_each(line, |statement, _| statements.push(statement));
+    }
+
+    /// Like `push`. With each statement, `take` can change whether backslashes escape in the text after it.
+    pub fn push_each(&mut self, mut rest: &[u8], mut take: impl FnMut(Statement, &mut bool)) {
         self.line += 1;
         if self.held() == 0 {
             rest = rest
@@ -86,7 +77,9 @@ impl Splitter {
         while !rest.is_empty() {
             let is_outside = self.open.is_none() && self.versioned.is_none();
             if is_outside && let Some(after) = rest.strip_prefix(self.delimiter.as_slice()) {
-                statements.extend(self.cut());
+                if let Some(statement) = self.cut() {
+                    take(statement, &mut self.escapes);
+                }
                 rest = after;
                 continue;
             }
@@ -187,61 +180,4 @@ fn delimiter_command(line: &[u8]) -> Option<&[u8]> {
     let is_command =
         word.eq_ignore_ascii_case(b"delimiter") && after.first()?.is_ascii_whitespace();
     Some(after.trim_ascii()).filter(|delimiter| is_command && !delimiter.is_empty())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn text_is_split_into_statements_at_delimiters() {
-        let cases: [(&str, &[&str]); 20] = [
-            ("-- x\ra;\rb", &["a", "b"]),
-            ("\u{feff}a;\r\nb", &["a", "b"]),
-            (
-                "/*!50003 a '*/;' ; b */; c",
-                &["/*!50003 a '*/;' ; b */", "c"],
-            ),
-            ("a '\\\n;\n'; b", &["a '\\\n;\n'", "b"]),
-            ("", &[]),
-            (" ;; ; ", &[]),
-            ("a; b ;c", &["a", "b", "c"]),
-            ("a ';' b; c", &["a ';' b", "c"]),
-            (r#"a "x\";" b; c"#, &[r#"a "x\";" b"#, "c"]),
-            ("a 'it''s;'; b", &["a 'it''s;'", "b"]),
-            (r"a `\`; b", &[r"a `\`", "b"]),
-            ("a -- ; x\n b; c", &["a -- ; x\n b", "c"]),
-            ("a # ; x\n; b", &["a # ; x", "b"]),
-            ("a /* ; ' */ b; c", &["a /* ; ' */ b", "c"]),
-            ("-- only\n/* comments */;a", &["a"]),
-            ("/*!80000 SET x = 1 */; a", &["/*!80000 SET x = 1 */", "a"]),
-            ("a--1; b", &["a--1", "b"]),
-            (
-                "DELIMITER //\nCREATE x BEGIN a; b; END//\ndelimiter ;\nc; d",
-                &["CREATE x BEGIN a; b; END", "c", "d"],
-            ),
-            ("-- x\nCREATE TABLE é (a INT);", &["CREATE TABLE é (a INT)"]),
-            ("a --", &["a --"]),
-        ];
-        for (text, expected) in cases {
-            assert_eq!(split(text).unwrap(), expected, "{text}");
-        }
-    }
-
-    #[test]
-    fn an_unclosed_string_identifier_or_comment_is_reported_with_its_line() {
-        for (text, what, line) in [
-            ("a;\n'b", "a string", 2),
-            ("`b;", "a quoted name", 1),
-            ("\n\n/* b;", "a comment", 3),
-            (r#"a "\""#, "a string", 1),
-            ("/*/", "a comment", 1),
-        ] {
-            assert_eq!(
-                split(text).unwrap_err(),
-                Unfinished { what, line },
-                "{text}"
-            );
-        }
-    }
 }

@@ -28,7 +28,7 @@ use crate::{
     global::Global,
     output,
     progress::Progress,
-    statements,
+    script,
     views::workflow::Workflow,
 };
 
@@ -108,7 +108,7 @@ pub async fn run(Command::Apply(arguments): Command, global: &Global) -> anyhow:
         (None, Some(file)) => read_input(file)?,
         (None, None) => String::new(),
     };
-    let statements = statements::split(&text).map_err(|error| Failure::new(Kind::Usage, error))?;
+    let statements = script::split(&text).map_err(|error| Failure::new(Kind::Usage, error))?;
     if statements.is_empty() {
         return Err(Failure::new(Kind::Usage, "there is no statement to apply").into());
     }

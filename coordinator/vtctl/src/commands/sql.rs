@@ -12,7 +12,7 @@ use crate::{
     global::Global,
     login::{self, CONNECT_TIMEOUT, LoginArguments, connect},
     output::{self, Format},
-    statements,
+    script,
 };
 
 mod rows;
@@ -52,7 +52,7 @@ pub async fn run(arguments: Arguments, global: &Global) -> anyhow::Result<()> {
         Some(text) => text.clone(),
         None => read_stdin()?,
     };
-    let statements = statements::split(&text).map_err(|error| Failure::new(Kind::Usage, error))?;
+    let statements = script::split(&text).map_err(|error| Failure::new(Kind::Usage, error))?;
     let router = arguments.router.as_deref();
     let login = login::login(&arguments.login, router, global)?;
     let limit = global.timeout_or(STATEMENT_TIMEOUT);
