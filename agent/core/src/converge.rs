@@ -154,6 +154,8 @@ pub fn converge(
         return view.attempt(promise);
     }
     let step = match follow::order(desired) {
+        // It has served nobody yet, and finds its tables after another start.
+        _ if observed.has_undone_rename => view.attempt(Action::KillMysqld),
         Some(order) => follow::step(&view, order),
         None => follow::leave(&view, &desired.goal)
             .or_else(|| seed::step(&view, desired))

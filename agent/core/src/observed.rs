@@ -170,6 +170,8 @@ pub struct Observed {
     pub not_copied: NotCopied,
     /// The host's CPUs are overloaded or the binlog dump threads are busy, so a slow mysqld may still be healthy.
     pub starved: bool,
+    /// Crash recovery has moved table files back, and this mysqld cannot open them. `server` is then `None`.
+    pub has_undone_rename: bool,
 }
 
 impl Observed {

@@ -300,6 +300,7 @@ impl Host {
             users: Default::default(),
             not_copied: Default::default(),
             starved: false,
+            has_undone_rename: false,
         };
         self.probes.look(&mut observed);
         note_process(&mut observed, &self.status);
@@ -324,7 +325,10 @@ impl Host {
         let asked = Instant::now();
         let answer = self.question(life, interest).await;
         match answer {
-            Ok(_) if self.has_recovered_ddl() => self.restart().await,
+            Ok(_) if self.has_recovered_ddl() => {
+                tracing::info!("crash recovery has moved table files; mysqld must be restarted");
+                observed.has_undone_rename = true;
+            }
             Ok(server) => {
                 self.unanswered = None;
                 self.before_start = None;
@@ -352,17 +356,6 @@ impl Host {
     fn has_recovered_ddl(&self) -> bool {
         let before = self.before_start.as_ref();
         before.is_some_and(|it| *it != SchemaDirectories::read(&self.layout.mysql_dir))
-    }
-
-    /// Ends a mysqld that has served nobody yet. The next observation finds it down, and it is started again.
-    async fn restart(&mut self) {
-        tracing::info!(
-            "crash recovery has moved table files; restarting mysqld, so that it can open them"
-        );
-        match self.service.kill().await {
-            Ok(_) => self.heard(|status| status.pid().is_none()).await,
-            Err(error) => tracing::warn!(%error, "cannot end mysqld"),
-        }
     }
 
     /// Clears the cached schemas, because background work may have changed them.

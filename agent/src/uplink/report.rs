@@ -335,6 +335,7 @@ pub(crate) mod tests {
             users: Default::default(),
             not_copied: Default::default(),
             starved: false,
+            has_undone_rename: false,
         };
         let step = NextStep {
             action: None,

@@ -72,6 +72,33 @@ fn channel(port: u16) -> Channel {
     }
 }
 
+fn replica_server() -> Server {
+    Server {
+        server_uuid: OWN.into(),
+        read_only: true,
+        super_read_only: true,
+        offline_mode: false,
+        version: None,
+        committing: None,
+        source_semi_sync: false,
+        wait_for_replica_count: 1,
+        wait_sessions: 0,
+        ackers: 0,
+        newest_acker: None,
+        replica_semi_sync: true,
+        replica_acknowledges: true,
+        channel: Some(channel(2)),
+        executed: set("A:1-10,B:1-5"),
+        received: set("A:1-10,B:1-5"),
+        app_transactions: 0,
+        holders: Default::default(),
+        schemas: Some(Schemas {
+            present: BTreeSet::from(["commerce".to_owned()]),
+            ..Schemas::default()
+        }),
+    }
+}
+
 fn replica_goal() -> Goal {
     Goal::Replica {
         source: endpoint(2),
@@ -105,30 +132,6 @@ struct Host {
 
 impl Host {
     fn replica() -> Self {
-        let server = Server {
-            server_uuid: OWN.into(),
-            read_only: true,
-            super_read_only: true,
-            offline_mode: false,
-            version: None,
-            committing: None,
-            source_semi_sync: false,
-            wait_for_replica_count: 1,
-            wait_sessions: 0,
-            ackers: 0,
-            newest_acker: None,
-            replica_semi_sync: true,
-            replica_acknowledges: true,
-            channel: Some(channel(2)),
-            executed: set("A:1-10,B:1-5"),
-            received: set("A:1-10,B:1-5"),
-            app_transactions: 0,
-            holders: Default::default(),
-            schemas: Some(Schemas {
-                present: BTreeSet::from(["commerce".to_owned()]),
-                ..Schemas::default()
-            }),
-        };
         let mut host = Self {
             observed: Observed {
                 boot_id: "boot".into(),
@@ -136,7 +139,7 @@ impl Host {
                 incarnation: Incarnation(7),
                 fence_marker: None,
                 role_marker: false,
-                server: Some(server),
+                server: Some(replica_server()),
                 unresponsive_ms: None,
                 disk_free_bytes: None,
                 write_probe: None,
@@ -146,6 +149,7 @@ impl Host {
                 users: Default::default(),
                 not_copied: Default::default(),
                 starved: false,
+                has_undone_rename: false,
             },
             persisted: Persisted {
                 cluster_id: Some("c".into()),

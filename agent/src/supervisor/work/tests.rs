@@ -159,6 +159,7 @@ impl Pair {
             users: Default::default(),
             not_copied: Default::default(),
             starved: false,
+            has_undone_rename: false,
         };
         memory.follow(&desired, now_ms);
         memory.look(&observed, now_ms);

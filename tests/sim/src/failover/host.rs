@@ -226,6 +226,7 @@ impl Host {
             users: Default::default(),
             not_copied: Default::default(),
             starved: self.is_slow(now_ms),
+            has_undone_rename: false,
         }
     }
 

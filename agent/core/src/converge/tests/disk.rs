@@ -157,3 +157,13 @@ fn fencing_kills_a_hanging_mysqld_and_is_recorded_on_disk_once_mysqld_is_down() 
         ),
     ]);
 }
+
+#[test]
+fn mysqld_is_restarted_after_crash_recovery_has_undone_a_rename() {
+    for mut host in [Host::primary(), Host::replica()] {
+        host.observed.server = None;
+        assert_eq!(host.step().action, None);
+        host.observed.has_undone_rename = true;
+        assert_eq!(host.step().action, Some(Action::KillMysqld));
+    }
+}
