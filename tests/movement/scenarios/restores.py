@@ -198,6 +198,27 @@ def the_past_of_a_deleted_replica_set_can_be_restored(stage: Stage) -> None:
     until("the backup is gone", lambda: backup not in str(cluster.vtctl("backup", "list")), pause=0.5)
 
 
+def inserts(file: str) -> list[tuple[bytes]]:
+    rows = [it for it in Path(file).read_bytes().splitlines() if it.startswith(b"INSERT INTO")]
+    expect(rows, f"{file} has no rows")
+    return [(it,) for it in rows]
+
+
+def exported_by_reader(stage: Stage, keyspace: str) -> list[tuple[bytes]]:
+    cluster, user = stage.cluster, f"reader_{keyspace}"
+    options, file = cluster.folder / f"{user}.cnf", str(cluster.folder / f"{user}.sql")
+    options.touch(0o600)
+    options.write_text(f"[client]\nhost={HOST}\nport={min(cluster.routers.values())}\nuser={user}\npassword={cluster.password}\n")
+    cluster.vtctl("user", "create", user, "--grant", f"read:{keyspace}", stdin=cluster.password + "\n")
+    for name in (MAIN, SECOND):
+        with cluster.admin(cluster.primary(name)) as primary:
+            until(f"{name} has {user}", lambda primary=primary: primary.value(f"SELECT COUNT(*) FROM mysql.user WHERE user LIKE '%{user}'"))
+        # This waits for the replicas.
+        list(cluster.servers(name))
+    cluster.vtctl("backup", "export", f"{keyspace}@replica", file, f"--defaults-file={options}", "--accept-partial-commits", "--skip-programs")
+    return inserts(file)
+
+
 @scenario(125)
 def an_export_keeps_values_that_print_like_others(stage: Stage) -> None:
     cluster, cases = stage.cluster, Cases()
@@ -216,6 +237,7 @@ def an_export_keeps_values_that_print_like_others(stage: Stage) -> None:
             )
             said = cluster.run_vtctl("backup", "export", source, file)
             equal(said.returncode, 0, said.stderr)
+            same_rows(exported_by_reader(stage, source), inserts(file), "the rows that a reader exports from replicas")
             cluster.vtctl("keyspace", "import", target, file)
             loaded = stage.application(target)
             loaded.run("SET sql_mode = 'ALLOW_INVALID_DATES'")

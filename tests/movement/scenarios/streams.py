@@ -197,3 +197,39 @@ def a_replica_of_a_stream_gets_the_same_values_or_stops(stage: Stage) -> None:
             equal(consumer.read(), "", f"the consumer's error after {command}")
         workflow.switch_and_complete()
         contains(consumer.read(), "a workflow switched")
+    # After `back`, the table has generated values that a replica would compute in another time zone.
+    session.run("CREATE TABLE days (id INT PRIMARY KEY, made TIMESTAMP NULL, day DATE AS (DATE(made)) STORED)")
+    session.run("INSERT INTO days (id, made) VALUES (1, '2026-01-02 01:00:00')", "ALTER TABLE days FORCE")
+    consumer, workflow = Consumer(stage, name, "*"), Workflow(cluster, f"{name}.days", (MAIN,))
+    workflow.do("switch")
+    equal(consumer.read(), "", "the consumer's error after the switch")
+    workflow.back_and_cancel()
+    contains(consumer.read(), "a workflow switched")
+
+
+@scenario(243)
+def a_replica_of_a_sharded_keyspace_converts_with_the_settings_of_the_session(stage: Stage) -> None:
+    cluster, sets = stage.cluster, (MAIN, SECOND)
+    name = stage.keyspace("--sharded", "--shards=2", f"--replica-set={MAIN}", f"--replica-set={SECOND}")
+    cluster.vtctl("vschema", "apply", "--keyspace", name, "-", stdin=json.dumps(vschema_of(t=("id", "hash"))))
+    session, columns = stage.application(name), "id INT PRIMARY KEY, made TIMESTAMP NULL, word VARCHAR(9)"
+    session.run(f"CREATE TABLE t ({columns}) CHARSET latin1")
+    with plain_replica(cluster, name, is_of_keyspace=True) as replica:
+        replica.run("STOP REPLICA", f"CREATE DATABASE {name}", f"CREATE TABLE {name}.t ({columns}) CHARSET latin1", "START REPLICA")
+        replica.run("SET time_zone = '+05:30'")
+        session.run(
+            "INSERT INTO t VALUES (1, '2026-06-30 22:00:00', 'né'), (4, '2026-01-01 00:00:00', 'a')",
+            "SET time_zone = '+05:30', sql_mode = 'STRICT_ALL_TABLES,REAL_AS_FLOAT,PIPES_AS_CONCAT'",
+            "SET character_set_connection = latin1",
+            "SET @@ddl_strategy = 'vitess --postpone-completion'",
+        )
+        for clauses in (
+            "MODIFY made DATETIME, ADD since TIMESTAMP NULL DEFAULT '2020-02-02 02:02:02'",
+            "CONVERT TO CHARACTER SET utf8mb4, ADD tenth REAL DEFAULT 0.1, ADD twice TEXT DEFAULT (id || HEX('é'))",
+        ):
+            session.run(f"ALTER TABLE t {clauses}")
+            workflow = Workflow(cluster, f"{name}.t", sets)
+            workflow.do("switch")
+            catch_up(cluster, replica, sets)
+            same_rows(replica.rows(f"SELECT * FROM {name}.t"), session.rows("SELECT * FROM t"), f"the replica's rows after {clauses}")
+            workflow.finish("complete")
