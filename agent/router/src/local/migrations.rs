@@ -1,7 +1,7 @@
 //! Starts and steers online schema changes: for ALTER TABLE, and for Vitess's SHOW VITESS_MIGRATIONS,
 //! ALTER VITESS_MIGRATION and REVERT VITESS_MIGRATION. The leading coordinator does the work.
 
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use chrono::DateTime;
 use tokio::time::{Instant, sleep};
@@ -61,10 +61,18 @@ fn is_being_verified(view: &WorkflowView, since_switch: Duration) -> bool {
     }
 }
 
+fn awaits_verification(view: &WorkflowView, record: &Workflow) -> bool {
+    let switched_ms = record.switches.last().map_or(0, |it| it.time_ms);
+    let since = (SystemTime::UNIX_EPOCH + Duration::from_millis(switched_ms)).elapsed();
+    record.error.is_empty() && is_being_verified(view, since.unwrap_or_default())
+}
+
 /// The Vitess migration status for a workflow's state.
 fn status(view: &WorkflowView) -> &'static str {
     let record = record(view);
     match view.state() {
+        // A tool would send its next DDL at once, which would prevent the verification.
+        _ if record.switched && awaits_verification(view, &record) => "running",
         _ if record.switched => "complete",
         WorkflowState::Stopped => "failed",
         WorkflowState::Cancelling | WorkflowState::Cancelled => "cancelled",
