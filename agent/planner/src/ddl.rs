@@ -7,6 +7,7 @@ mod foreign;
 mod functions;
 mod lookup_table;
 mod proof;
+mod reference;
 mod unique;
 
 pub use changes::{Cascade, Changes, Verb, assigned_by_trigger_body};
@@ -16,5 +17,5 @@ pub use foreign::{check_foreign_key, check_foreign_keys};
 pub use functions::{called_functions, unusable_functions};
 pub use lookup_table::{altered_lookup_table, lookup_table};
 pub use proof::Proof;
-pub use unique::{UniqueCheck, is_within_shard};
-pub use vt_sql::ddl::KeyPart;
+pub use reference::check_reference_copies;
+pub use unique::{KeyValue, UniqueCheck};

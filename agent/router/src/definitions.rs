@@ -342,7 +342,9 @@ async fn verdict(
                 verdict.vschema_changes.push(change);
             }
         }
-        let warnings = inspector.check_rows(sql, &vschema, deadline).await?;
+        let warnings = inspector
+            .check_rows((sql, check.is_copy), &vschema, deadline)
+            .await?;
         verdict.warnings.extend(warnings);
     }
     Ok(verdict)

@@ -31,6 +31,8 @@ pub enum Change {
         replace: bool,
     },
     Schema(Vec<String>),
+    /// DDL that a workflow runs by copying tables.
+    Copy(Vec<String>),
 }
 
 /// Fails if the change would hide rows. None: there was nothing to check.
@@ -43,9 +45,12 @@ pub async fn check(
     let name = keyspace.clone();
     let look = move |core: &Core, _: &NodeStatus| {
         let state = core.state();
+        let is_copy = matches!(change, Change::Copy(_));
         let (tables, replace, statements) = match change {
             Change::Vschema { tables, replace } => (tables, replace, Vec::new()),
-            Change::Schema(statements) => (Vec::new(), false, statements),
+            Change::Schema(statements) | Change::Copy(statements) => {
+                (Vec::new(), false, statements)
+            }
         };
         let (vschema, after) = intent::vschema_change(state, &name, &tables, replace)?;
         let mut sets = state
@@ -62,6 +67,7 @@ pub async fn check(
             },
             vschema,
             statements,
+            is_copy,
             ..DefinitionCheck::default()
         })
     };

@@ -322,7 +322,7 @@ impl Workflows {
             let statement = std::mem::take(&mut alter.statement);
             *alter = checked.alter_table.take().unwrap_or_default();
             alter.statement = statement;
-            let change = Change::Schema(statements_of(alter));
+            let change = Change::Copy(statements_of(alter));
             let verdict =
                 definitions::check(&self.node, &self.routers, &drafted.keyspace, change).await?;
             checked
@@ -432,7 +432,7 @@ impl Workflows {
         let Some(alter) = workflow.as_alter().filter(|_| !workflow.switched) else {
             return Ok(());
         };
-        let change = Change::Schema(statements_of(alter));
+        let change = Change::Copy(statements_of(alter));
         let checking = definitions::check(&self.node, &self.routers, &workflow.keyspace, change);
         match tokio::time::timeout(RECHECK_TIME_MAX, checking).await {
             Ok(Err(status)) if status.message().contains(DUPLICATE_MARK) => Err(status),

@@ -241,7 +241,7 @@ fn check_trigger(
 }
 
 /// Whether the new column definition keeps each value unchanged, and keeps which values compare as equal.
-fn keeps_values(old: &Column, new: &ColumnDefinition, table_collation: &str) -> bool {
+pub(super) fn keeps_values(old: &Column, new: &ColumnDefinition, table_collation: &str) -> bool {
     let type_name = new.type_name.to_lowercase();
     let (type_name, is_unsigned) = match type_name.as_str() {
         "integer" => ("int", new.is_unsigned),

@@ -1,23 +1,38 @@
-//! Decides how a new unique key is checked against existing rows, because each shard finds only its own duplicates.
+//! Decides how a unique key is checked against existing rows, because each shard finds only its own duplicates. That is
+//! needed for a new key, and for one whose values may become equal in a new type or collation.
 
-use vt_sql::ddl::{Action, KeyPart};
+use vt_sql::ddl::{Action, ColumnDefinition, KeyPart};
+use vt_sql::splice::quoted_name;
 use vt_vschema::TableVindex;
 
-use super::changes::Changes;
+use super::changes::{Changes, collation};
+use super::check::{TableFacts, keeps_values};
+use crate::sharding::{Column, ColumnKind, Keys, UniqueKey};
 
 #[derive(Debug, PartialEq, Eq)]
 pub enum UniqueCheck {
-    /// Search these columns for duplicates. They have the names from before the statement.
-    Search(Vec<KeyPart>),
-    /// The key's values do not exist yet. Give this warning.
+    /// Search these values for duplicates.
+    Search(Vec<KeyValue>),
+    /// The key's values are not known yet. Give this warning.
     Warn(&'static str),
+}
+
+/// What a part of a key will hold after the statement.
+#[derive(Debug, PartialEq, Eq)]
+pub struct KeyValue {
+    /// An expression of the columns before the statement.
+    pub sql: String,
+    /// Its type and collation, and the name of its column before the statement.
+    pub column: Column,
 }
 
 const NOT_CHECKED: &str = "could not check a new unique key for duplicates across shards, because it has an expression \
     or a new column; to have it checked, add the column or a generated one first, and the key in a second statement";
+const NOT_CONVERTED: &str = "could not check whether the new type of a column gives a unique key duplicates across \
+    shards; look for them with GROUP BY and HAVING COUNT(*) > 1";
 
 /// Whether rows with equal values in this key are always in the same shard.
-pub fn is_within_shard<'a>(
+fn is_within_shard<'a>(
     key: impl Iterator<Item = &'a KeyPart> + Clone,
     primary: &TableVindex,
 ) -> bool {
@@ -28,9 +43,65 @@ pub fn is_within_shard<'a>(
     primary.columns.iter().all(has)
 }
 
+impl KeyValue {
+    fn of(column: &Column) -> Self {
+        Self {
+            sql: quoted_name(&column.name),
+            column: column.clone(),
+        }
+    }
+
+    fn in_collation(mut self, collation: &str) -> Self {
+        // The BINARY attribute tells more values apart, not fewer.
+        let Some((charset, rest)) = collation.split_once('_').filter(|it| it.0 != "binary") else {
+            return self;
+        };
+        if self.column.collation != collation {
+            self.sql = format!("CONVERT({} USING {})", self.sql, quoted_name(charset));
+            // Otherwise the name stands for the default of its character set.
+            if rest != "general_ci" || ["utf8mb4", "latin1"].contains(&charset) {
+                self.sql += &format!(" COLLATE {}", quoted_name(collation));
+            }
+            collation.clone_into(&mut self.column.collation);
+        }
+        self
+    }
+
+    fn cast(self, data_type: &str, size: &str) -> Self {
+        Self {
+            sql: format!("CAST({} AS {data_type}{size})", self.sql),
+            column: Column::of_type(&self.column.name, data_type, data_type),
+        }
+    }
+}
+
 impl Changes {
-    /// The checks for the unique keys that the statement adds to a table with this primary vindex.
-    pub fn unique_checks(&self, primary: Option<&TableVindex>) -> Vec<UniqueCheck> {
+    /// Whether [`Changes::unique_checks`] can have a result.
+    pub fn affects_unique_keys(&self) -> bool {
+        let redefines = |it: &Action| matches!(it, Action::Redefine(..) | Action::Convert(_));
+        !self.unique_keys.is_empty() || self.actions.iter().any(redefines)
+    }
+
+    /// The checks for a table with this primary vindex, which has `keys` before the statement.
+    pub fn unique_checks(
+        &self,
+        facts: &TableFacts,
+        keys: &Keys,
+        primary: &TableVindex,
+    ) -> Vec<UniqueCheck> {
+        let added = self.unique_keys.iter();
+        let added = added.filter_map(|it| self.check_added(facts, it, primary));
+        let kept = keys.unique.iter();
+        let kept = kept.filter_map(|it| self.check_converted(facts, it, primary));
+        added.chain(kept).collect()
+    }
+
+    fn check_added(
+        &self,
+        facts: &TableFacts,
+        key: &[Option<KeyPart>],
+        primary: &TableVindex,
+    ) -> Option<UniqueCheck> {
         let added = |part: &KeyPart| {
             let items = self.actions.iter().flat_map(|action| match action {
                 Action::Add(items) => &items[..],
@@ -39,39 +110,168 @@ impl Changes {
             let mut columns = items.filter_map(|it| it.column());
             columns.find(|it| it.name.lowercase() == part.column)
         };
-        let check = |key: &Vec<Option<KeyPart>>| {
-            let columns = key.iter().flatten();
-            if columns
-                .clone()
-                .filter_map(added)
-                .any(|it| it.starts_as_null)
-            {
-                None
-            } else if key
-                .iter()
-                .all(|it| it.as_ref().is_some_and(|it| added(it).is_none()))
-            {
-                Some(UniqueCheck::Search(
-                    columns.map(|it| self.before(it)).collect(),
-                ))
-            } else {
-                let may_span_shards = !is_within_shard(columns, primary?);
-                may_span_shards.then_some(UniqueCheck::Warn(NOT_CHECKED))
+        let parts = key.iter().flatten();
+        let mut new_columns = parts.clone().filter_map(added);
+        if is_within_shard(parts.clone(), primary)
+            || new_columns.clone().any(|it| it.starts_as_null)
+        {
+            return None;
+        } else if key.contains(&None) || new_columns.next().is_some() {
+            return Some(UniqueCheck::Warn(NOT_CHECKED));
+        }
+        let mut values = Vec::new();
+        for part in parts {
+            // MySQL refuses a column that does not exist.
+            let column = facts.column(&self.name_before(&part.column))?;
+            let Some(mut value) = self.value_after(facts, column) else {
+                return Some(UniqueCheck::Warn(NOT_CONVERTED));
+            };
+            if let Some(length) = part.prefix {
+                value.sql = format!("LEFT({}, {length})", value.sql);
             }
-        };
-        self.unique_keys.iter().filter_map(check).collect()
+            values.push(value);
+        }
+        Some(UniqueCheck::Search(values))
     }
 
-    /// The key part with the name that its column has before the statement.
-    fn before(&self, part: &KeyPart) -> KeyPart {
+    fn check_converted(
+        &self,
+        facts: &TableFacts,
+        key: &UniqueKey,
+        primary: &TableVindex,
+    ) -> Option<UniqueCheck> {
+        let is_converted = |it: &Column| self.value_after(facts, it) != Some(KeyValue::of(it));
+        let columns = key.columns.iter();
+        let columns = Vec::from_iter(columns.filter_map(|it| facts.column(&it.to_lowercase())));
+        // The column of a prefix or an expression is not known.
+        let is_affected = columns.iter().copied().any(is_converted)
+            || !key.is_plain && facts.columns.iter().any(is_converted);
+        if !is_affected || primary.columns.iter().all(|it| key.has(it)) {
+            return None;
+        }
+        let mut actions = self.actions.iter();
+        let may_be_dropped = actions.any(|action| match action {
+            Action::DropColumn(name) => key.has(&name.lowercase()),
+            other => *other == Action::DropKey,
+        });
+        let values = columns.iter().map(|it| self.value_after(facts, it));
+        Some(match values.collect() {
+            Some(values) if key.is_plain && !may_be_dropped => UniqueCheck::Search(values),
+            _ => UniqueCheck::Warn(NOT_CONVERTED),
+        })
+    }
+
+    /// A value that is equal for two rows if the column will be. `None` if only the ALTER itself can tell.
+    fn value_after(&self, facts: &TableFacts, old: &Column) -> Option<KeyValue> {
+        let (same, is_text) = (KeyValue::of(old), !old.collation.is_empty());
+        let Some(new) = self.redefinition(&old.name.to_lowercase()) else {
+            return Some(match self.converts_to.as_ref().filter(|_| is_text) {
+                Some(collation) => same.in_collation(collation),
+                None => same,
+            });
+        };
+        let default = self.collation.as_ref().unwrap_or(&facts.collation);
+        let named = self.converts_to.clone().or(collation(&new.encoding));
+        let collation = named.as_ref().unwrap_or(default);
+        let is_integer = |kind| matches!(kind, ColumnKind::Integer { .. });
+        let is_bytes = matches!(old.kind, ColumnKind::Binary | ColumnKind::FixedBinary(_));
+        let digits = format!("({})", new.size.unwrap_or(0));
+        Some(match new.type_name.to_lowercase().as_str() {
+            "char" | "varchar" | "tinytext" | "text" | "mediumtext" | "longtext"
+                if is_text || is_bytes =>
+            {
+                same.in_collation(collation)
+            }
+            "char" | "varchar" | "varbinary" => same,
+            _ if keeps_values(old, new, default) => same,
+            "date" => same.cast("date", ""),
+            "datetime" | "timestamp" => same.cast("datetime", &digits),
+            "time" => same.cast("time", &digits),
+            "tinyint" | "smallint" | "mediumint" | "int" | "integer" | "bigint" => match old.kind {
+                kind if is_integer(kind) => same,
+                ColumnKind::Named => return None,
+                _ => same.cast("decimal", "(65)"),
+            },
+            _ => return None,
+        })
+    }
+
+    fn redefinition(&self, old_name: &str) -> Option<&ColumnDefinition> {
+        self.actions.iter().find_map(|action| match action {
+            Action::Redefine(from, to) => {
+                (from.as_ref().unwrap_or(&to.name).lowercase() == old_name).then_some(&**to)
+            }
+            _ => None,
+        })
+    }
+
+    /// The name that a column has before the statement.
+    fn name_before(&self, name: &str) -> String {
         let old_name = self.actions.iter().find_map(|action| match action {
-            Action::RenameColumn(from, to) if to.lowercase() == part.column => Some(from),
-            Action::Redefine(Some(from), to) if to.name.lowercase() == part.column => Some(from),
+            Action::RenameColumn(from, to) if to.lowercase() == name => Some(from),
+            Action::Redefine(Some(from), to) if to.name.lowercase() == name => Some(from),
             _ => None,
         });
-        KeyPart {
-            column: old_name.map_or(part.column.clone(), |it| it.lowercase()),
-            prefix: part.prefix,
+        old_name.map_or(name.to_owned(), |it| it.lowercase())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use vt_sql::LexOptions;
+    use vt_vschema::Keyspace;
+
+    use super::*;
+
+    #[test]
+    fn a_unique_key_is_searched_with_the_values_that_it_will_have() {
+        let vschema = r#"{"sharded": true, "vindexes": {"hash": {"type": "hash"}},
+            "tables": {"t": {"column_vindexes": [{"column": "id", "name": "hash"}]}}}"#;
+        let vschema = Keyspace::parse(vschema)
+            .unwrap()
+            .document
+            .compile()
+            .unwrap();
+        let primary = vschema.table(b"t").unwrap().primary().unwrap();
+        let facts = TableFacts {
+            columns: vec![
+                Column::of_type("id", "int", "int"),
+                Column::described("code", "varchar", "varchar(9)", "utf8mb4_bin", ""),
+                Column::of_type("made", "datetime", "datetime"),
+                Column::of_type("n", "int", "int"),
+            ],
+            collation: "utf8mb4_bin".to_owned(),
+            ..TableFacts::default()
+        };
+        let parts = [("a", "code"), ("b", "id"), ("b", "code"), ("c", "made")];
+        let keys = Keys::of_rows(parts.map(|it| (it.0.to_owned(), it.1.to_owned())));
+        let folded = "CONVERT(code USING utf8mb4) COLLATE utf8mb4_0900_ai_ci";
+        for (clauses, expected) in [
+            ("MODIFY code VARCHAR(20), MODIFY n CHAR(9)", ""),
+            ("CHANGE code c CHAR(9) CHARSET utf8mb4", folded),
+            ("CONVERT TO CHARACTER SET utf8mb4", folded),
+            ("CONVERT TO CHARACTER SET gbk", "CONVERT(code USING gbk)"),
+            ("MODIFY code INT", "CAST(code AS decimal(65))"),
+            ("MODIFY made DATE", "CAST(made AS date)"),
+            ("MODIFY made YEAR", "warning"),
+            ("MODIFY made DATE, DROP KEY c", "warning"),
+            (
+                "CHANGE n m BIGINT, ADD UNIQUE (m, code(2))",
+                "n LEFT(code, 2)",
+            ),
+            ("ADD UNIQUE (n, id), ADD x INT UNIQUE", ""),
+            ("ADD x INT NOT NULL UNIQUE", "warning"),
+        ] {
+            let sql = format!("ALTER TABLE t {clauses}");
+            let changes = Changes::read(sql.as_bytes(), &LexOptions::default());
+            let checks = changes.unique_checks(&facts, &keys, primary);
+            let shown = checks.into_iter().flat_map(|check| match check {
+                UniqueCheck::Search(key) => Vec::from_iter(key.into_iter().map(|it| it.sql)),
+                UniqueCheck::Warn(_) => vec!["warning".to_owned()],
+            });
+            let shown = Vec::from_iter(shown).join(" ").replace('`', "");
+            assert_eq!(shown, expected, "{clauses}");
+            assert!(changes.affects_unique_keys(), "{clauses}");
         }
     }
 }

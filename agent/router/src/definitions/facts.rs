@@ -3,7 +3,9 @@
 use std::collections::BTreeSet;
 
 use vt_interpreter::Row;
-use vt_planner::ddl::{Cascade, Changes, TableFacts, altered_lookup_table, unenforced_keys};
+use vt_planner::ddl::{
+    Cascade, Changes, TableFacts, UniqueCheck, altered_lookup_table, unenforced_keys,
+};
 use vt_planner::sharding::{Catalog, Column, Details, Keys, Keyspace, NEUTRAL_SCHEMA, Part, Shard};
 use vt_sql::value::hex;
 use vt_vschema::{CompiledKeyspace, CompiledTable, OWN_LOOKUP_SUFFIX};
@@ -221,6 +223,20 @@ impl<'a> Inspector<'a> {
         }
         let keys = self.keys(table).await?;
         Ok(unenforced_keys(&self.columns(table).await?, entry, &keys))
+    }
+
+    /// The checks of a table's unique keys that no shard can make alone.
+    pub async fn unique_checks(
+        &self,
+        changes: &Changes,
+        facts: &TableFacts,
+        entry: &CompiledTable,
+    ) -> Result<Vec<UniqueCheck>, Failure> {
+        let is_needed = facts.filled_shards.len() > 1 && changes.affects_unique_keys();
+        Ok(match entry.primary().filter(|_| is_needed) {
+            Some(primary) => changes.unique_checks(facts, &self.keys(&facts.name).await?, primary),
+            None => Vec::new(),
+        })
     }
 
     pub(super) async fn keys(&self, table: &[u8]) -> Result<Keys, Failure> {

@@ -4,11 +4,11 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use tokio::time::Instant;
-use vt_planner::ddl::{Changes, KeyPart, TableFacts, UniqueCheck, Verb, is_within_shard};
+use vt_planner::ddl::{Changes, KeyValue, TableFacts, UniqueCheck, Verb, check_reference_copies};
 use vt_planner::sharding::ColumnKind;
 use vt_proto::workflow::DUPLICATE_MARK;
 use vt_sql::{LexOptions, ddl::Divergence, splice::quoted_name};
-use vt_vschema::CompiledKeyspace;
+use vt_vschema::{CompiledKeyspace, TableKind};
 
 use super::{Inspector, refusal};
 use crate::backend::Failure;
@@ -19,25 +19,21 @@ pub(super) const SEARCH_TIME_MAX: Duration = Duration::from_secs(45);
 const HASHES_MAX: usize = 500_000;
 const TIMED_OUT: u16 = 3024;
 
-/// A SQL expression that is equal for equal keys, and NULL if any part is NULL. `None` if a column is new.
-fn key_hash(facts: &TableFacts, key: &[KeyPart]) -> Option<String> {
-    let part = |it: &KeyPart| {
-        let (column, name) = (facts.column(&it.column)?, quoted_name(&it.column));
-        let value = it
-            .prefix
-            .map_or(name.clone(), |length| format!("LEFT({name}, {length})"));
+/// A SQL expression that is equal for equal keys, and NULL if any part is NULL.
+fn key_hash(key: &[KeyValue]) -> String {
+    let part = |KeyValue { sql, column }: &KeyValue| {
         let exact = match column.kind {
-            ColumnKind::Float => format!("{value} + 0e0"),
-            _ if column.definition.starts_with("timestamp") => format!("UNIX_TIMESTAMP({value})"),
-            _ if column.collation.is_empty() => value,
+            ColumnKind::Float => format!("{sql} + 0e0"),
+            _ if column.definition.starts_with("timestamp") => format!("UNIX_TIMESTAMP({sql})"),
+            _ if column.collation.is_empty() => sql.clone(),
             // Only the 0900 collations treat trailing spaces as significant.
-            _ if column.collation.contains("_0900_") => format!("WEIGHT_STRING({value})"),
-            _ => format!("WEIGHT_STRING(RTRIM({value}))"),
+            _ if column.collation.contains("_0900_") => format!("WEIGHT_STRING({sql})"),
+            _ => format!("WEIGHT_STRING(RTRIM({sql}))"),
         };
-        Some(format!("SHA2({exact}, 224)"))
+        format!("SHA2({exact}, 224)")
     };
-    let parts: Vec<_> = key.iter().map(part).collect::<Option<_>>()?;
-    (!parts.is_empty()).then(|| format!("UNHEX(LEFT(SHA2(CONCAT({}), 224), 32))", parts.join(", ")))
+    let parts = Vec::from_iter(key.iter().map(part)).join(", ");
+    format!("UNHEX(LEFT(SHA2(CONCAT({parts}), 224), 32))")
 }
 
 impl Inspector<'_> {
@@ -81,7 +77,7 @@ impl Inspector<'_> {
     /// Checks a statement that agents or workflows run in each shard against the rows. Returns warnings.
     pub(super) async fn check_rows(
         &self,
-        sql: &str,
+        (sql, is_copy): (&str, bool),
         vschema: &CompiledKeyspace,
         deadline: Instant,
     ) -> Result<Vec<String>, Failure> {
@@ -99,32 +95,33 @@ impl Inspector<'_> {
             .tables
             .first()
             .filter(|_| changes.verb == Verb::AlterTable);
-        let Some((name, vindex)) = name.and_then(|it| Some((it, vschema.table(it)?.primary()?)))
-        else {
+        let Some((name, entry)) = name.and_then(|it| Some((it, vschema.table(it)?))) else {
             return Ok(warnings);
         };
-        for check in changes.unique_checks(Some(vindex)) {
-            if matches!(&check, UniqueCheck::Search(key) if is_within_shard(key.iter(), vindex)) {
-                continue;
-            }
-            let facts = self.facts(name).await?;
+        let has_copies =
+            matches!(entry.kind, TableKind::Reference { .. }) && self.has_several_shards();
+        if !has_copies && !changes.affects_unique_keys() {
+            return Ok(warnings);
+        }
+        let facts = self.facts(name).await?;
+        if has_copies {
+            check_reference_copies((sql.as_bytes(), &changes), &facts, is_copy).map_err(refusal)?;
+        }
+        for check in self.unique_checks(&changes, &facts, entry).await? {
             let key = match check {
-                _ if facts.filled_shards.len() < 2 => continue,
                 UniqueCheck::Search(key) => key,
                 UniqueCheck::Warn(text) => {
                     warnings.push(text.to_owned());
                     continue;
                 }
             };
-            let Some(hash) = key_hash(&facts, &key) else {
-                continue;
-            };
-            let columns = Vec::from_iter(key.iter().map(|it| it.column.as_str())).join(", ");
+            let columns = Vec::from_iter(key.iter().map(|it| it.column.name.as_str())).join(", ");
+            let values = Vec::from_iter(key.iter().map(|it| it.sql.as_str())).join(", ");
             let subject = format!("the new unique key ({columns}) of {}", facts.name());
-            match self.has_duplicate(&facts, &hash, deadline).await? {
+            match self.has_duplicate(&facts, &key_hash(&key), deadline).await? {
                 Some(false) => {}
                 Some(true) => return Err(refusal(format!(
-                    "Duplicate entry for {subject} {DUPLICATE_MARK}: find the rows with GROUP BY {columns} HAVING COUNT(*) > 1, and change them"
+                    "Duplicate entry for {subject} {DUPLICATE_MARK}: find the rows with GROUP BY {values} HAVING COUNT(*) > 1, and change them"
                 ))),
                 None => warnings.push(format!("could not check {subject} for duplicates across shards, because the table is too large")),
             }

@@ -5,11 +5,11 @@ use std::rc::Rc;
 
 use tokio::time::sleep;
 use vt_interpreter::{Changes, Servers};
-use vt_planner::ddl::{self, Definition, KeyPart, TableFacts, UniqueCheck, Verb};
+use vt_planner::ddl::{self, Definition, KeyValue, TableFacts, UniqueCheck, Verb};
 use vt_planner::sharding::{
     Plan, Refusal, Route, Sequence, SequenceKind, Shard, StepKind, WriteStep,
 };
-use vt_sql::splice::{qualified, quoted, quoted_name};
+use vt_sql::splice::{qualified, quoted};
 use vt_vschema::CompiledKeyspace;
 
 use super::{DdlRun, Defined, warning};
@@ -96,9 +96,15 @@ impl<'a> DdlRun<'_, 'a> {
             inspector.skip_finished_shards(changes, &mut order).await?;
         }
         let mut total = Changes::default();
-        for facts in all.iter().filter(|it| !it.filled_shards.is_empty()) {
-            let entry = tables.vschema.table(&facts.name);
-            for check in changes.unique_checks(entry.and_then(|it| it.primary())) {
+        for facts in &all {
+            let Some(entry) = tables.vschema.table(&facts.name) else {
+                continue;
+            };
+            let checks = self
+                .inspector()?
+                .unique_checks(changes, facts, entry)
+                .await?;
+            for check in checks {
                 total.add(match check {
                     UniqueCheck::Search(key) => self.check_unique(facts, &key).await?,
                     UniqueCheck::Warn(text) => warning(text),
@@ -181,28 +187,20 @@ impl<'a> DdlRun<'_, 'a> {
         Ok(())
     }
 
-    /// Fails as a server would if two rows have the same value for a new unique key, before any shard is changed.
+    /// Fails as a server would if two rows have the same value for a unique key, before any shard is changed.
     async fn check_unique(
         &mut self,
         facts: &TableFacts,
-        key: &[KeyPart],
+        key: &[KeyValue],
     ) -> Result<Changes, Failure> {
-        if key.iter().any(|it| facts.column(&it.column).is_none()) {
-            return Ok(Changes::default());
-        }
-        let part = |it: &KeyPart| {
-            let column = quoted_name(&it.column);
-            it.prefix
-                .map_or(column.clone(), |length| format!("LEFT({column}, {length})"))
-        };
-        let parts: Vec<String> = key.iter().map(part).collect();
+        let parts = Vec::from_iter(key.iter().map(|it| it.sql.as_str()));
         let (list, present) = (parts.join(", "), parts.join(" IS NOT NULL AND "));
         let table =
             String::from_utf8_lossy(&qualified(&self.ddl.keyspace, &facts.name)).into_owned();
         let sql = format!(
             "SELECT {list} FROM {table} WHERE {present} IS NOT NULL GROUP BY {list} HAVING COUNT(*) > 1 LIMIT 1"
         );
-        let names: Vec<&str> = key.iter().map(|it| it.column.as_str()).collect();
+        let names: Vec<&str> = key.iter().map(|it| it.column.name.as_str()).collect();
         let found = self.first_row(sql.as_bytes()).await;
         self.executor.close_snapshot().await;
         if self.executor.state.is_in_transaction() {
