@@ -98,7 +98,7 @@ pub async fn run(config: Config, config_path: PathBuf) -> anyhow::Result<()> {
     let (incoming, live) = open_http_port(&config, &mut registry).await?;
     let shared = Connections::new(&config, live.clone());
 
-    // The routing snapshots received from coordinators since startup. The users' MySQL accounts are synced to them.
+    // The routing snapshots that coordinators have sent or confirmed. The users' MySQL accounts are synced to them.
     let snapshots = watch::Sender::new(Arc::default());
     let supervised = start_supervisor(
         &config,

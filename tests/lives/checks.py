@@ -24,7 +24,7 @@ def tablets(world: World) -> None:
         ranges = [it["range"] for it in shards if it["replica_set"] == name]
         for alias, server in world.cluster.servers(name):
             server.run(LENIENT)
-            for schema in [f"{world.home}${it.replace('-', '_')}" if world.vschema else world.home for it in ranges]:
+            for schema in [world.home if it == "-" else f"{world.home}${it.replace('-', '_')}" for it in ranges]:
                 for it in contents:
                     subject = f"{schema}.{it.table} on {alias}"
                     same_rows(enumerate(fields_of(server, schema, it.table)), enumerate(it.fields), f"the columns of {subject}")

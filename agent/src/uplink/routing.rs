@@ -120,7 +120,14 @@ impl<P: Publish> RoutingWatch<P> {
                     self.take(message?.ok_or_else(ended)?, saver)?;
                     true
                 }
-                () = &mut settled, if !is_settled => true,
+                () = &mut settled, if !is_settled => {
+                    // The coordinator has nothing newer. Workflows and the users' accounts do not trust a saved
+                    // snapshot before that, and would otherwise wait for the next change.
+                    if let Some(known) = &self.known {
+                        self.publish.publish(known.clone());
+                    }
+                    true
+                }
                 () = sleep_until(due) => {
                     saver.save().await;
                     false

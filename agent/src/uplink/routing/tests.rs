@@ -81,7 +81,13 @@ impl Routing for FakeCoordinator {
         if watches.is_empty() {
             return Err(Status::unavailable("nothing more to say"));
         }
-        for update in watches.remove(0) {
+        let updates = watches.remove(0);
+        if updates.is_empty() {
+            // A coordinator without news keeps the stream open.
+            let sender = sender.clone();
+            tokio::spawn(async move { sender.closed().await });
+        }
+        for update in updates {
             let update = Some(update);
             sender.try_send(Ok(wire::RoutingUpdate { update })).unwrap();
         }
@@ -175,6 +181,17 @@ async fn deltas_are_applied_and_a_full_snapshot_is_requested_after_a_gap() {
     cancel.cancel();
     task.await.unwrap();
     assert_eq!(load(directory.path()), Some(snapshot(10)));
+}
+
+#[tokio::test]
+async fn the_saved_snapshot_is_published_if_the_coordinator_has_no_newer_one() {
+    let (directory, cancel) = (tempfile::tempdir().unwrap(), CancellationToken::new());
+    let (_asked, mut published, task) =
+        watch(Some(snapshot(3)), vec![vec![]], directory.path(), &cancel).await;
+    let first = timeout(DEADLINE, published.recv()).await.unwrap();
+    assert_eq!(*first.unwrap(), snapshot(3));
+    cancel.cancel();
+    task.await.unwrap();
 }
 
 #[tokio::test]
