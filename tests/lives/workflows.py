@@ -93,7 +93,13 @@ class Operator:
             self.follow_switch()
 
     def explain(self, command: str, error: str) -> None:
-        """Fails unless the rows are a reason to stop. Every row that is drawn can be sharded and moved."""
+        """Fails unless the rows are a reason to stop."""
+        tables = self.world.life.tables
+        has_local_times = any("TIMESTAMP" in table.column(it.source).type for table in tables for it in table.columns if it.source)
+        if has_local_times and self.target and not self.is_switched and "the hour that repeats" in error:
+            # No INSERT can store the second instant of that hour in the zone that the generated columns need.
+            self.command("cancel")
+            raise Refusal("a move by a copy of columns that are generated from the hour that repeats")
         raise Failure(f"the workflow has stopped: {error}")
 
     def follow_switch(self) -> None:
