@@ -1,11 +1,12 @@
 """Single shards are split and merged, and tables move between keyspaces."""
 
+import json
 import os
 
 from ..cluster import MAIN, SECOND, USER
 from ..expect import equal, fails, same_rows, until
 from ..shop import Shop, keyspace_id, shard_of
-from ..stage import Stage, scenario
+from ..stage import Stage, scenario, vschema_of
 from ..workflow import SHARDS, Workflow
 from ..writers import COLUMNS
 
@@ -51,6 +52,27 @@ def shards_of_a_spread_keyspace_are_split_and_merged_under_load(stage: Stage) ->
     session, items = stage.application(name), shop.books.items.values()
     same_rows(session.rows("SELECT token, place FROM item_tokens"), [(it.token, keyspace_id(it.owner)) for it in items], "the lookup")
     equal([it for it in stage.admin().column("SHOW DATABASES") if it.startswith((f"{name}$", "vitrail$w"))], [f"{name}$_80"], "schemas of main")
+
+
+@scenario(88, 247)
+def ids_stay_unique_through_a_merge_into_one_shard_and_a_split(stage: Stage) -> None:
+    name = stage.keyspace("--sharded", "--shards=2", f"--replica-set={MAIN}")
+    stage.cluster.vtctl("vschema", "apply", "--keyspace", name, "-", stdin=json.dumps(vschema_of(t=("owner", "hash"))))
+    sessions = [stage.application(name, it) for it in sorted(stage.cluster.routers)[:2]]
+    sessions[0].run("CREATE TABLE t (id INT AUTO_INCREMENT PRIMARY KEY, owner INT)")
+
+    def insert_and_check(moment: str) -> None:
+        for session in sessions:
+            session.run("INSERT INTO t (owner) VALUES (1), (4), (1), (4)")
+            equal(session.column("SHOW TABLES"), ["t"], f"the tables after {moment}")
+        equal(sessions[0].value("SELECT COUNT(*) - COUNT(DISTINCT id) FROM t"), 0, f"the repeated ids after {moment}")
+
+    insert_and_check("the start")
+    for verb, commands in (("merge", "switch back switch complete"), ("split", "switch back cancel"), ("split", "switch back switch complete")):
+        workflow = start(stage, "shard", verb, f"{name}/-")
+        for command in commands.split():
+            workflow.do(command)
+            insert_and_check(f"{command} of a {verb}")
 
 
 @scenario(88)

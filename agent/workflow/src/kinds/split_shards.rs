@@ -55,6 +55,13 @@ impl CopyKind for SplitShards {
             Some((old, new)) if side == Side::New => (new, old),
             Some(lasts) => lasts,
         };
+        // A single shard needs no counters, and would list their table to clients. No other shard stays writable then.
+        // A workflow that an earlier release has switched has the table there.
+        if let Some(single) = [serving, other].into_iter().find(|it| !it.contains('$'))
+            && !session.exists(&Name::new(single, COUNTER_TABLE)).await?
+        {
+            return Ok(Counters::default());
+        }
         for (schema, columns) in [
             (serving, COUNTER_COLUMNS),
             (other, "(moved INT PRIMARY KEY)"),
