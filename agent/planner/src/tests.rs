@@ -117,6 +117,8 @@ fn shard_schema_names_in_responses_are_replaced_by_the_keyspace_name() {
         assert_eq!(apply(text), None, "{text}");
     }
     assert_eq!(Renames::default().apply(b"shop$_40"), None);
+    let renamed = Renames::new("Shop", ["Shop$_40"]).apply(b"Shop$_40, shop$_40, s");
+    assert_eq!(renamed.unwrap(), b"Shop, shop, s");
 }
 
 /// Fragments from which the property test assembles valid and invalid statements.

@@ -2,7 +2,7 @@
 
 import json
 
-from ..cluster import USER
+from ..cluster import MAIN, USER
 from ..expect import Cases, contains, equal, expect, fails, until
 from ..session import HOST
 from ..stage import Stage, scenario, vschema_of
@@ -103,6 +103,36 @@ def any_spelling_finds_a_table_where_servers_ignore_case(stage: Stage) -> None:
         until("the rule applies", lambda: session.value("SELECT COUNT(*) AS BAR FROM bar") == len(plain.rows("TABLE orders")))
         with fails("1235", "routing rule"):
             session.run("DELETE FROM BAR")
+    cases.finish()
+
+
+@scenario(248, own_cluster=(2, 2), my_cnf=("lower_case_table_names=1",))
+def a_keyspace_may_have_capitals_where_servers_ignore_case(stage: Stage) -> None:
+    cases, names = Cases(), [stage.keyspace(prefix="Shop"), stage.keyspace("--sharded", "--shards=4", f"--replica-set={MAIN}", prefix="Shop")]
+    stage.cluster.vtctl("vschema", "apply", "--keyspace", names[1], "-", stdin=json.dumps(vschema_of(t=("id", "hash"))))
+    sessions = [stage.application(it) for it in names]
+    for sql in (
+        f"CREATE TABLE t {COLUMNS}",
+        f"INSERT INTO t VALUES {ROWS}",
+        "CREATE VIEW v AS SELECT id, n FROM t",
+        "CREATE VIEW total AS SELECT SUM(n) AS n FROM v",
+        "SELECT * FROM v",
+        "SELECT * FROM total",
+        "UPDATE v SET n = n + 1",
+        "SELECT * FROM t",
+        "SELECT table_schema, table_name FROM information_schema.tables WHERE table_schema = DATABASE()",
+        "SELECT table_schema, table_name FROM information_schema.tables WHERE table_schema = 'KEYSPACE'",
+        "SELECT view_definition FROM information_schema.views WHERE table_schema = DATABASE()",
+        "SHOW FULL TABLES FROM KEYSPACE",
+        "CHECK TABLE t",
+    ):
+        with cases.case(sql):
+            # A real server has the name in lower case, and a router may give it either way.
+            wanted, found = (
+                repr(answer(session, sql.replace("KEYSPACE", name))).lower().replace(name.lower(), "shop")
+                for session, name in zip(sessions, names, strict=True)
+            )
+            equal(found, wanted, "the answer")
     cases.finish()
 
 

@@ -8,7 +8,7 @@ use super::tables::file_name;
 pub struct Renames {
     /// Pairs of schema and keyspace name, longest first, because one name may be a prefix of another.
     names: Vec<(Vec<u8>, Vec<u8>)>,
-    /// The common prefix of all the schema names.
+    /// The common prefix of all the schema names, whatever their case.
     lead: Vec<u8>,
 }
 
@@ -22,6 +22,9 @@ impl Renames {
             names.push(names_of(str::to_owned));
             // Also map the file name encoding, which InnoDB uses in some errors and tables.
             names.push(names_of(file_name));
+            // With `lower_case_table_names`, a server has the names in lower case.
+            names.push(names_of(str::to_ascii_lowercase));
+            names.push(names_of(|it| file_name(&it.to_ascii_lowercase())));
         }
         names.sort_by(|one, other| other.0.len().cmp(&one.0.len()).then_with(|| one.cmp(other)));
         names.dedup();
@@ -30,7 +33,7 @@ impl Renames {
             let same = lead
                 .iter()
                 .zip(name)
-                .take_while(|(one, other)| one == other);
+                .take_while(|(one, other)| one.eq_ignore_ascii_case(other));
             lead.truncate(same.count());
         }
         Renames { names, lead }
@@ -41,11 +44,13 @@ impl Renames {
         let first = *self.lead.first()?;
         let mut text = Vec::new();
         let (mut copied, mut at) = (0, 0);
-        while let Some(next) = field.get(at..)?.iter().position(|byte| *byte == first) {
+        let is_first = |byte: &u8| byte.eq_ignore_ascii_case(&first);
+        while let Some(next) = field.get(at..)?.iter().position(is_first) {
             at += next;
             let rest = &field[at..];
             let mut names = self.names.iter();
-            let found = if rest.starts_with(&self.lead) {
+            let start = rest.get(..self.lead.len()).unwrap_or_default();
+            let found = if start.eq_ignore_ascii_case(&self.lead) {
                 names.find(|(name, _)| begins_with(rest, name))
             } else {
                 None

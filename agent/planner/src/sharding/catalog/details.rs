@@ -66,7 +66,13 @@ impl View {
         let mut splices = Splices::default();
         for (at, item) in query.iter().enumerate() {
             let is_dot = |offset: usize| query.get(at + offset).is_some_and(|it| it.symbol == b'.');
-            if !item.kind.is_name() || !is_dot(1) || *item.span.name_of(sql) != *schema.as_bytes() {
+            // With `lower_case_table_names`, a server shows the schema in lower case.
+            let is_shard = || {
+                item.span
+                    .name_of(sql)
+                    .eq_ignore_ascii_case(schema.as_bytes())
+            };
+            if !item.kind.is_name() || !is_dot(1) || !is_shard() {
                 continue;
             }
             if is_dot(3) {
@@ -131,6 +137,8 @@ mod tests {
             only_table: Some(b"b".to_vec()),
         };
         assert_eq!(View::read(shown, "s$_10", "s"), Some(expected));
+        let lowered = View::read(shown, "S$_10", "S").unwrap();
+        assert_eq!(lowered.only_table, Some(b"b".to_vec()));
     }
 
     #[test]
