@@ -13,7 +13,8 @@ from .play import Player
 from .world import Outcome, World
 
 # MySQL 9.6 enforces foreign keys wrongly by default. Dumps and row events are longer than the values in them.
-PLAIN = ("--loose-innodb-native-foreign-keys=ON", "--max-allowed-packet=1G", "--skip-log-bin", "--gtid-mode=OFF", "--performance-schema=OFF")
+# Without a binary log, MySQL also validates the defaults of the columns that an INSERT leaves out.
+PLAIN = ("--loose-innodb-native-foreign-keys=ON", "--max-allowed-packet=1G", "--log-bin", "--gtid-mode=OFF", "--performance-schema=OFF")
 
 
 class Host(ExitStack):

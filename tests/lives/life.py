@@ -41,6 +41,9 @@ class Table:
     def column(self, name: str) -> Column:
         return next(it for it in self.columns if it.name == name)
 
+    def depends_on_zone(self) -> bool:
+        return any("TIMESTAMP" in self.column(it.source).type for it in self.columns if it.source)
+
 
 @dataclass(frozen=True)
 class Client:

@@ -6,6 +6,7 @@ from movement.expect import equal
 from movement.names import quoted
 from movement.scenarios.streams import GTID, Consumer
 from movement.session import HOST, Session
+from movement.twins import LENIENT
 
 from .life import ID, Client
 from .world import Refusal, World, fields_of
@@ -31,7 +32,8 @@ class Stream(Consumer):
         for table in world.life.tables:
             name, columns = quoted(table.name), ", ".join(quoted(it.name) for it in world.fields[table.name] if not it.is_generated)
             plain.run(f"CREATE TABLE {name} LIKE {world.twin}.{name}", f"ALTER TABLE {name} DROP KEY by_code")
-            plain.run(f"INSERT INTO {name} ({columns}) SELECT {columns} FROM {world.twin}.{name} ORDER BY {ID}")
+            # In a table without a key, a change finds its row also by the generated values, which may depend on the zone.
+            plain.run("SET time_zone = DEFAULT", f"INSERT INTO {name} ({columns}) SELECT {columns} FROM {world.twin}.{name} ORDER BY {ID}", LENIENT)
             # InnoDB does not log what a cascade changes.
             for key in world.foreign_keys(table.name) if table.actions else []:
                 plain.run(f"ALTER TABLE {name} ADD {key}")

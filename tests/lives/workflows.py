@@ -94,8 +94,7 @@ class Operator:
 
     def explain(self, command: str, error: str) -> None:
         """Fails unless the rows are a reason to stop."""
-        tables = self.world.life.tables
-        has_local_times = any("TIMESTAMP" in table.column(it.source).type for table in tables for it in table.columns if it.source)
+        has_local_times = any(it.depends_on_zone() for it in self.world.life.tables)
         if has_local_times and self.target and not self.is_switched and "the hour that repeats" in error:
             # No INSERT can store the second instant of that hour in the zone that the generated columns need.
             self.command("cancel")
@@ -159,6 +158,8 @@ class AlterOperator(Operator):
             # A column that is added for the second time has its values from the first. SYSTEM is another zone on each host.
             adds_column = clauses.startswith("ADD") and " KEY " not in clauses
             world.may_end_stream = adds_column and (self.has_switched or "TIMESTAMP" in clauses)
+            # After `back`, a replica would compute these columns again, perhaps in another zone.
+            world.may_end_stream |= not self.is_switched and any(it.name == alter.table and it.depends_on_zone() for it in world.life.tables)
         self.has_switched = True
         return answer.message
 
