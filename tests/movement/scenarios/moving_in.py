@@ -123,3 +123,12 @@ def the_way_back_after_a_dump_is_renewed_and_given_up(stage: Stage) -> None:
     with fails("has no way back"):
         old.vtctl("return")
     stage.keyspace()
+
+
+@scenario(249, own_cluster=(1, 2), my_cnf=("binlog_transaction_compression=ON",))
+def the_old_server_follows_tablets_that_compress_their_log(stage: Stage) -> None:
+    old, session = moved_in(stage, by_clone=False)
+    await_beats(session)
+    session.run("DROP EVENT beats", "DELETE FROM customer WHERE id = 1", "INSERT INTO orders (customer, n) VALUES (2, 5)")
+    old.take_back()
+    check_equal(stage, old, "customer", "orders", "beat")

@@ -233,3 +233,15 @@ def a_replica_of_a_sharded_keyspace_converts_with_the_settings_of_the_session(st
             catch_up(cluster, replica, sets)
             same_rows(replica.rows(f"SELECT * FROM {name}.t"), session.rows("SELECT * FROM t"), f"the replica's rows after {clauses}")
             workflow.finish("complete")
+
+
+@scenario(249, own_cluster=(1, 2), my_cnf=("binlog_transaction_compression=ON",))
+def a_compressed_xa_transaction_ends_the_stream_before_its_rows(stage: Stage) -> None:
+    name = stage.keyspace()
+    session = stage.application(name)
+    session.run("CREATE TABLE t (id INT PRIMARY KEY)")
+    consumer = Consumer(stage, name, "*")
+    session.run("INSERT INTO t VALUES (1)", "XA START 'x'", "INSERT INTO t VALUES (2)", "XA END 'x'", "XA PREPARE 'x'", "XA ROLLBACK 'x'")
+    error = consumer.read()
+    equal(re.findall(r"### +@1=(\d+)", consumer.text), ["1"], "the rows in the stream")
+    contains(error, "compressed XA transaction")

@@ -10,8 +10,8 @@ use vt_proto::workflow::{Mark, SCHEMA_PREFIX};
 use vt_wire::Malformed;
 use vt_wire::binlog::request::DumpRequest;
 use vt_wire::binlog::statement::{statement_event, statement_event_with};
-use vt_wire::binlog::stream::{Event, StreamReader, without_checksum, without_rows};
-use vt_wire::binlog::xa::{blanked, with_length};
+use vt_wire::binlog::stream::{Event, Payload, StreamReader, without_checksum, without_rows};
+use vt_wire::binlog::xa::{XaStatement, blanked, with_length};
 use vt_wire::binlog::{EventHeader, EventType};
 use vt_wire::packet::put_packet;
 use vt_wire::response::OK_BYTE;
@@ -73,6 +73,29 @@ pub(super) fn old_copy_in(found: &Event<'_>) -> Option<String> {
         (_, Mark::OldCopy { schema }) => Some(schema),
         _ => None,
     }
+}
+
+/// Whether the event is a compressed transaction that has only tables of the agents, such as a heartbeat. Fails for a
+/// compressed XA transaction, whose rows a consumer would publish before their outcome is known.
+fn is_internal_payload(event: &[u8], has_checksum: bool) -> Result<bool, Stop> {
+    let Some(mut payload) = Payload::open(event, has_checksum).map_err(unreadable)? else {
+        return Ok(false);
+    };
+    let mut has_table = false;
+    while let Some((found, _)) = payload.next_event().map_err(unreadable)? {
+        match found {
+            Event::Table { schema, .. } if schema == INTERNAL_SCHEMA.as_bytes() => has_table = true,
+            Event::Statement { text, .. } if XaStatement::parse(text).is_some() => {
+                let message = "a compressed XA transaction cannot be streamed: turn binlog_transaction_compression off, \
+                               and begin with a new snapshot";
+                return Err(RouterError::Stream(message.to_owned()).into());
+            }
+            Event::Statement { text, .. } if text == b"BEGIN" => {}
+            Event::Table { .. } | Event::Statement { .. } => return Ok(false),
+            _ => {}
+        }
+    }
+    Ok(has_table)
 }
 
 impl Feed {
@@ -139,7 +162,8 @@ impl Feed {
             }
             return self.take_of_workflow(&found, event.clone(), user);
         }
-        if self.is_internal_ddl(&found) {
+        if self.is_internal_ddl(&found) || is_internal_payload(&event, self.reader.has_checksums())?
+        {
             return self.replace_transaction(Some(Mark::Internal), event, user);
         }
         if !may_stream(user, None) {
