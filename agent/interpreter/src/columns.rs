@@ -21,6 +21,9 @@ pub async fn read<S: Servers>(
         let found = read_together(servers, &shard, &tables).await?;
         let is_read = found.contains_key(table);
         for (name, columns) in found {
+            // The server may spell the name otherwise than the vschema. Its columns must not be kept as those of a
+            // table without an entry.
+            servers.resolve_table(scope, (keyspace, &name)).await?;
             servers.add_columns(scope, (keyspace, &name), columns);
         }
         if is_read {

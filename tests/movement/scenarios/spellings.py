@@ -1,6 +1,7 @@
 """A name finds its vschema entry, or is refused, in any case and character set."""
 
 import json
+import time
 
 from ..cluster import MAIN, USER
 from ..expect import Cases, contains, equal, expect, fails, until
@@ -10,6 +11,8 @@ from .sessions import add_lookup, answer, sharded
 
 ROWS = "(1, 1), (3, 3), (4, 4), (11, 11)"
 COLUMNS = "(id INT AUTO_INCREMENT PRIMARY KEY, n INT)"
+# A little longer than a router keeps the columns of a table.
+COLUMNS_KEPT_SECONDS = 5.5
 IN_ANY_CASE = (
     "CREATE TABLE BY_N (n INT PRIMARY KEY, place VARBINARY(8))",
     *(f"CREATE TABLE {it} {COLUMNS}" for it in ("orders", "CAFÉ", "land", "Plain")),
@@ -134,6 +137,17 @@ def a_keyspace_may_have_capitals_where_servers_ignore_case(stage: Stage) -> None
             )
             equal(found, wanted, "the answer")
     cases.finish()
+
+
+@scenario(248, own_cluster=(2, 2), my_cnf=("lower_case_table_names=1",))
+def a_table_keeps_its_entry_when_the_router_reads_expired_columns_together(stage: Stage) -> None:
+    others = [f"a{it}" for it in range(8)]
+    session = stage.application(sharded(stage, vschema_of(**dict.fromkeys(["Orders", *others], ("id", "hash")))))
+    session.run(*(f"CREATE TABLE {it} {COLUMNS}" for it in [*others, "Orders"]))
+    session.run(*(f"SELECT * FROM {it}" for it in ["Orders", *others]))
+    time.sleep(COLUMNS_KEPT_SECONDS)
+    session.run(*(f"SELECT * FROM {it}" for it in others), f"INSERT INTO orders VALUES {ROWS}")
+    equal([session.value(f"SELECT COUNT(*) FROM Orders WHERE id = {it}") for it in (1, 3, 4, 11)], [1] * 4, "the rows that their keys find")
 
 
 @scenario(119)
