@@ -53,7 +53,7 @@ def timed(work: Callable[[], object]) -> float:
 class Bench:
     def __init__(self, place: places.Place, mib: int) -> None:
         self.folder, self.keyspace, self.workflow = place.folder / "cluster", places.KEYSPACE, ""
-        self.direct, self.router = places.cluster(place)
+        self.direct, self.router = places.cluster(place, size=("--tablets", os.environ.get("BENCH_TABLETS", "3")))
         self.session = connect(self.router, self.keyspace)
         self.rows = (mib << 20) // ROW_BYTES
         password = tomllib.loads((self.folder / "config/credentials.toml").read_text())["admin"]["password"]
