@@ -28,15 +28,16 @@ class Stream(Consumer):
         """Copies the tables as they are, and reads on from here."""
         world, plain = self.world, self.world.plain
         self.keyspace, self.user = world.home, f"{self.name}|{world.home}@keyspace"
-        plain.run(f"USE {world.empty_schema(self.keyspace)}")
+        # In a table without a key, a change finds its row also by the generated values, which may depend on the zone.
+        plain.run(f"USE {world.empty_schema(self.keyspace)}", "SET time_zone = DEFAULT")
         for table in world.life.tables:
             name, columns = quoted(table.name), ", ".join(quoted(it.name) for it in world.fields[table.name] if not it.is_generated)
             plain.run(f"CREATE TABLE {name} LIKE {world.twin}.{name}", f"ALTER TABLE {name} DROP KEY by_code")
-            # In a table without a key, a change finds its row also by the generated values, which may depend on the zone.
-            plain.run("SET time_zone = DEFAULT", f"INSERT INTO {name} ({columns}) SELECT {columns} FROM {world.twin}.{name} ORDER BY {ID}", LENIENT)
+            plain.run(f"INSERT INTO {name} ({columns}) SELECT {columns} FROM {world.twin}.{name} ORDER BY {ID}")
             # InnoDB does not log what a cascade changes.
             for key in world.foreign_keys(table.name) if table.actions else []:
                 plain.run(f"ALTER TABLE {name} ADD {key}")
+        plain.run(LENIENT)
         with Session(host=HOST, port=world.port(0), user=self.user, password=self.cluster.password) as session:
             self.position = [session.rows("SHOW MASTER STATUS" if self.cluster.version < (8, 2) else "SHOW BINARY LOG STATUS")[0][4]]
         world.is_redefined, world.may_end_stream, self.is_spread = False, False, len(world.replica_sets()) > 1
