@@ -266,14 +266,14 @@ async fn debezium_gets_each_change_once_through_a_split_and_an_alter_on_two_repl
         vtctl("workflow complete", &[KEYSPACE]).await?;
         debezium.gets(&writing.so_far()).await?;
         let alter = "ALTER TABLE acknowledged_write ADD note INT NOT NULL DEFAULT 7 AFTER id";
-        vtctl(
-            "schema apply --postpone --sql",
-            &[alter, "--keyspace", KEYSPACE],
-        )
-        .await?;
-        for verb in ["switch", "back", "switch", "complete"] {
-            let name = format!("{KEYSPACE}.acknowledged_write");
-            vtctl("workflow", &[verb, &name]).await?;
+        // A second switch of one workflow would end the stream, because the new column keeps its values through `back`.
+        for verbs in [&["switch", "back", "cancel"][..], &["switch", "complete"]] {
+            let arguments = [alter, "--keyspace", KEYSPACE];
+            vtctl("schema apply --postpone --sql", &arguments).await?;
+            for verb in verbs {
+                let name = format!("{KEYSPACE}.acknowledged_write");
+                vtctl("workflow", &[verb, &name]).await?;
+            }
         }
         debezium.gets(&writing.finish().await).await?;
         let text = debezium.text()?;
