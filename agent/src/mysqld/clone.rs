@@ -11,6 +11,7 @@ use std::{
 use mysql_async::{Conn, prelude::Queryable};
 use tokio::time::{Instant, sleep, timeout};
 use vt_proto::{follow::Follow, topology::Endpoint};
+use vt_sql::splice::quoted_name;
 
 use super::{
     CLONE_USER,
@@ -33,6 +34,7 @@ const DONOR_ANSWER_LIMIT: Duration = Duration::from_secs(60);
 const RESTART_FAILED: u16 = 3707;
 /// The error when mysqld is still running another clone, started by an agent that has since exited.
 const COPY_UNDER_WAY: u16 = 3634;
+const SYNTAX_ERROR: u16 = 1064;
 const CONNECTION_LOST_CODES: [u16; 2] = [2006, 2013];
 
 /// How a clone ended.
@@ -108,7 +110,7 @@ pub async fn clone_from(
     let result = {
         let copying = async {
             tokio::select! {
-                result = conn.execute_secret(&what, &statement, STATEMENT_LIMIT) => Ok(result),
+                result = replace_data(&mut conn, &what, &statement) => Ok(result),
                 Err(error) = &mut donor_lives => Err(lost(error.to_string())),
             }
         };
@@ -127,6 +129,29 @@ pub async fn clone_from(
         Ok(Err(error)) => Err(lost(error.to_string())),
         Err(_) => Err(lost("it does not answer".to_owned())),
     }
+}
+
+/// Runs the CLONE statement. MySQL first drops the old tables and schemas, by statements in which it does not escape a
+/// backtick. Those are dropped here, but only after that failure: until then a refused clone leaves the data whole.
+async fn replace_data(conn: &mut AdminConn, what: &str, statement: &str) -> Result<(), AdminError> {
+    match conn.execute_secret(what, statement, STATEMENT_LIMIT).await {
+        Err(error) if error.code() == Some(SYNTAX_ERROR) => {}
+        other => return other,
+    }
+    conn.execute("SET SESSION sql_log_bin = OFF, foreign_key_checks = OFF")
+        .await?;
+    let query = "SELECT schema_name, NULL FROM information_schema.schemata WHERE schema_name LIKE '%`%' UNION ALL \
+                 SELECT table_schema, table_name FROM information_schema.tables \
+                 WHERE table_type = 'BASE TABLE' AND table_name LIKE '%`%' AND table_schema NOT LIKE '%`%'";
+    for (schema, table) in conn.rows::<(String, Option<String>)>(query).await? {
+        let schema = quoted_name(&schema);
+        let sql = match table {
+            Some(table) => format!("DROP TABLE {schema}.{}", quoted_name(&table)),
+            None => format!("DROP DATABASE {schema}"),
+        };
+        conn.execute_within(&sql, STALLED_LIMIT).await?;
+    }
+    conn.execute_secret(what, statement, STATEMENT_LIMIT).await
 }
 
 /// Makes the next CLONE refuse a donor whose certificate no CA in this file has signed; without a file, it accepts any.
@@ -282,6 +307,9 @@ mod tests {
                 "SET GLOBAL read_only = OFF",
                 "CREATE DATABASE here",
                 "CREATE TABLE here.t (i INT PRIMARY KEY)",
+                // MySQL's CLONE cannot drop these itself.
+                "CREATE TABLE here.`a``b` (i INT PRIMARY KEY)",
+                "CREATE DATABASE `c``d`",
             ])
             .await;
         for (number, xid) in ["'tail'", "'tail','branch',7", "X'00ff'"]
