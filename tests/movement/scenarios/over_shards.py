@@ -77,3 +77,14 @@ def ddl_may_follow_as_soon_as_a_migration_is_shown_as_complete(stage: Stage) -> 
         alter_online(session, "ALTER TABLE t FORCE")
         session.run(ddl)
         until(f"the workflow has ended after {ddl}", lambda: not stage.cluster.vtctl("workflow", "list"))
+
+
+@scenario(252, own_cluster=(2, 2), my_cnf=("sql_mode=ANSI,STRICT_ALL_TABLES",))
+def a_view_is_read_over_shards_when_the_server_quotes_names_as_in_ansi(stage: Stage) -> None:
+    _, session = sharded(stage, "t")
+    session.run("CREATE TABLE t (id INT PRIMARY KEY, n INT)", "INSERT INTO t VALUES (1, 10), (4, 40)")
+    session.run("CREATE VIEW v AS SELECT id, n FROM t", "CREATE VIEW total AS SELECT SUM(n) AS n FROM t")
+    for mode in ("DEFAULT", "''"):
+        session.run(f"SET sql_mode = {mode}")
+        equal(session.rows("SELECT * FROM v ORDER BY id"), [(1, 10), (4, 40)], f"the view with the sql_mode {mode}")
+        equal(session.value("SELECT n FROM total"), 50, f"the sum with the sql_mode {mode}")

@@ -21,6 +21,14 @@ use crate::error::RouterError;
 use crate::observe::processlist::Process;
 use crate::state::State;
 
+/// MySQL's statistics cache shows AUTO_INCREMENT counters up to a day old. The others decide how SHOW CREATE writes a
+/// definition, which the router must parse whatever the server's defaults are.
+const SETTINGS: [(&str, &str); 3] = [
+    ("information_schema_stats_expiry", "0"),
+    ("sql_mode", "STRICT_ALL_TABLES,NO_ENGINE_SUBSTITUTION"),
+    ("sql_quote_show_create", "ON"),
+];
+
 #[derive(Clone, Copy)]
 pub struct OwnAccount<'a> {
     pub worker: &'a Worker,
@@ -75,9 +83,8 @@ impl<'a> OwnAccount<'a> {
             replica_set: replica_set.ok_or(RouterError::NoKeyspace)?,
             schema: part.schema.as_str().into(),
         };
-        // Turn off MySQL's statistics cache, which by default shows AUTO_INCREMENT counters up to a day old.
-        state.common.settings =
-            Rc::new([(b"information_schema_stats_expiry".to_vec(), b"0".to_vec())].into());
+        let settings = SETTINGS.map(|(name, value)| (name.into(), value.into()));
+        state.common.settings = Rc::new(settings.into());
         let mut request = request(&part.text.bytes, &state)?;
         // The statement leaves no session state on the connection, so the next one needs no reset.
         (request.traits, request.keeps_insert_id) = (Traits::NONE, true);
