@@ -32,6 +32,8 @@ const SAFE: &[(&str, &[&str])] = &[
     ("relay_log_info_repository", &["TABLE"]),
     // With OFF, a consistent snapshot would match no position in the binary log.
     ("binlog_order_commits", &["ON"]),
+    // With MINIMAL, the log names no primary keys, and a stream would lose a row that moves to another replica set.
+    ("binlog_row_metadata", &["FULL"]),
     // With other values, copies would lack changes, a column or all rows.
     ("log_bin_use_v1_row_events", &["OFF"]),
     ("show_gipk_in_create_table_and_information_schema", &["ON"]),

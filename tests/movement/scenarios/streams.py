@@ -245,3 +245,19 @@ def a_compressed_xa_transaction_ends_the_stream_before_its_rows(stage: Stage) ->
     error = consumer.read()
     equal(re.findall(r"### +@1=(\d+)", consumer.text), ["1"], "the rows in the stream")
     contains(error, "compressed XA transaction")
+
+
+@scenario(253, own_cluster=(2, 2), my_cnf=("binlog_row_metadata=MINIMAL",))
+def a_row_that_changes_its_replica_set_is_not_lost_with_minimal_metadata(stage: Stage) -> None:
+    name = stage.keyspace("--sharded", "--shards=2", f"--replica-set={MAIN}", f"--replica-set={SECOND}")
+    stage.cluster.vtctl("vschema", "apply", "--keyspace", name, "-", stdin=json.dumps(vschema_of(t=("place", "hash"))))
+    session = stage.application(name)
+    session.run("CREATE TABLE t (id INT PRIMARY KEY, place INT)")
+    consumer = Consumer(stage, f"{name}@keyspace", "*")
+    # The places 1 and 4 lie in different shards. Two rows move in opposite directions, so one arrives before it has left.
+    session.run("INSERT INTO t VALUES (1, 1), (2, 4)", "BEGIN", "UPDATE t SET place = 4 WHERE id = 1", "UPDATE t SET place = 1 WHERE id = 2", "COMMIT")
+    equal(consumer.read(), "", "the stream's error")
+    rows = {}
+    for verb, key, place in re.findall(r"### (INSERT|DELETE) .*\n.*\n### +@1=(\d+).*\n### +@2=(\d+)", consumer.text):
+        rows[key] = place if verb == "INSERT" else None
+    equal(rows, {"1": "4", "2": "1"}, "the consumer's rows")
