@@ -32,7 +32,7 @@ class Host(ExitStack):
         self.servers = servers
 
     def play(self, life: Life, checks: Collection[str]) -> Outcome:
-        if life.servers != self.servers or life.needs_empty_set:
+        if life.servers != self.servers or life.needs_new_cluster:
             self.start(life.servers)
         stage = Stage(self.cluster)
         world = World(stage, self.socket, life)

@@ -144,6 +144,11 @@ class Life:
     def needs_empty_set(self) -> bool:
         return self.moves_in or any(it.kind == "clone" for it in self.steps)
 
+    @property
+    def needs_new_cluster(self) -> bool:
+        """MySQL's replicas compute generated columns in the last time zone that they have seen, even in another keyspace."""
+        return self.needs_empty_set or any(it.depends_on_zone() for it in self.tables)
+
 
 def to_json(life: Life) -> str:
     return json.dumps(asdict(life), indent=1, ensure_ascii=False) + "\n"

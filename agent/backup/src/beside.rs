@@ -21,6 +21,7 @@ use crate::{
     server::{Queries as _, Server},
     switches,
     tables::{NEUTRAL_SESSION, Table},
+    zone::FirstWrite,
 };
 use vt_sql::splice::quoted_name;
 
@@ -101,6 +102,13 @@ fn check_open(schema: &str, tables: &[Table]) -> Result<()> {
     }
 }
 
+fn unfinished_table(schema: &str) -> Table {
+    Table {
+        schema: schema.to_owned(),
+        name: format!("{UNFINISHED}{:016x}", rand::random::<u64>()),
+    }
+}
+
 fn taken(table: &Table) -> BackupError {
     BackupError::Copy(format!(
         "the table {table} already exists, and a restore never overwrites data: choose another name"
@@ -147,14 +155,13 @@ impl Beside {
                 return Err(absent("schema", from));
             }
             for table in tables.iter().filter(|table| table.schema == *from) {
-                let named = |name| Table {
-                    schema: to.clone(),
-                    name,
-                };
                 moves.push(Move {
                     from: table.clone(),
-                    unfinished: named(format!("{UNFINISHED}{:016x}", rand::random::<u64>())),
-                    to: named(table.name.clone()),
+                    unfinished: unfinished_table(to),
+                    to: Table {
+                        schema: to.clone(),
+                        name: table.name.clone(),
+                    },
                 });
             }
         }
@@ -201,6 +208,11 @@ async fn copy_all(
         .await?;
     }
     progress.begin("copying rows", 0);
+    let Some(first) = moves.first() else {
+        return Ok(0);
+    };
+    let first_write = &FirstWrite(unfinished_table(&first.to.schema));
+    first_write.create(live).await?;
     let (mut rows, mut renames, mut recomputed) = (0, Vec::new(), Vec::new());
     for Move {
         from,
@@ -213,6 +225,7 @@ async fn copy_all(
             from,
             live,
             to: unfinished,
+            first_write,
             progress,
         };
         let copied = Box::pin(copy.run()).await?;
@@ -220,13 +233,9 @@ async fn copy_all(
         recomputed.extend((!copied.is_exact).then(|| to.to_string()));
         renames.push(format!("{unfinished} TO {to}"));
     }
-    if !renames.is_empty() {
-        live.query(
-            &format!("RENAME TABLE {}", renames.join(", ")),
-            STEP_TIME_MAX,
-        )
-        .await?;
-    }
+    first_write.remove(live).await?;
+    let rename = format!("RENAME TABLE {}", renames.join(", "));
+    live.query(&rename, STEP_TIME_MAX).await?;
     // Keep the restored tables even on a mismatch: they may be the only way to get the rows back.
     if recomputed.is_empty() {
         Ok(rows)

@@ -15,7 +15,8 @@ use vt_sql::splice::quoted_name;
 const SET_MEMBERS_MAX: u64 = 64;
 
 /// Returns the part of `CREATE TABLE` after the name. The session needs `character_set_results = binary`: any other
-/// value would corrupt four-byte characters in the expressions of generated columns, defaults and checks.
+/// value would corrupt four-byte characters in the expressions of generated columns, defaults and checks. It must be in
+/// UTC; the result can be run in any time zone.
 pub async fn read(
     server: &mut Connection,
     table: &Table,
@@ -48,7 +49,26 @@ pub async fn read(
         let exact = format!("{name}{}({members})", column.kind);
         definition.splice(at..at + shown.len(), exact.into_bytes());
     }
+    for column in columns.iter().filter(|it| it.kind == "timestamp") {
+        if let Some(end) = end_of_default_time(&definition, &column.name) {
+            definition.splice(end..end, *b"+00:00");
+        }
+    }
     Ok(definition)
+}
+
+/// The position of the closing quote of a TIMESTAMP column's default, if that is a constant other than the zero date.
+fn end_of_default_time(definition: &[u8], column: &str) -> Option<usize> {
+    let after = |from: usize, text: &str| {
+        let mut windows = definition[from..].windows(text.len());
+        Some(from + windows.position(|it| it == text.as_bytes())? + text.len())
+    };
+    let kind = after(0, &format!("\n  {} timestamp", quoted_name(column)))?;
+    // The default is the first string of its line.
+    let start = after(kind, "'").filter(|it| Some(*it) < after(kind, "\n"))?;
+    let is_default = definition[..start].ends_with(b" DEFAULT '");
+    let is_zero = definition[start..].starts_with(b"0000");
+    (is_default && !is_zero).then_some(after(start, "'")? - 1)
 }
 
 /// The members of an ENUM or SET as literals. Their exact bytes can only be read from rows that contain them.
@@ -93,4 +113,26 @@ fn without_foreign_keys(definition: &[u8]) -> Option<Vec<u8>> {
         }
     }
     Some(lines.join(&b'\n'))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_constant_default_gets_a_time_zone() {
+        for (rest, wanted) in [
+            ("NULL DEFAULT '2020-01-01 00:00:00'", true),
+            ("NOT NULL NOT SECONDARY DEFAULT '2020-01-01 00:00:00'", true),
+            ("NOT NULL DEFAULT '0000-00-00 00:00:00'", false),
+            ("NULL DEFAULT NULL COMMENT 'x DEFAULT ''1'' y'", false),
+            ("NULL DEFAULT (_latin1'2020-01-01 00:00:00')", false),
+            ("NOT NULL", false),
+        ] {
+            let head = format!(" (\n  `t's` timestamp {rest}");
+            let definition = format!("{head},\n  `u` date DEFAULT '2020-01-01'\n)");
+            let found = end_of_default_time(definition.as_bytes(), "t's");
+            assert_eq!(found, wanted.then_some(head.len() - 1), "{rest}");
+        }
+    }
 }

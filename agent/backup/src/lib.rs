@@ -19,6 +19,7 @@ pub mod switches;
 pub mod tables;
 mod take;
 mod unpack;
+pub mod zone;
 
 pub use archive::{Archive, ArchiveStatus, SPOOL_BYTES_MAX, archive};
 pub use beside::{Beside, restore_beside};

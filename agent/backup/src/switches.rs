@@ -5,10 +5,10 @@
 
 use std::time::Duration;
 
-use vt_client::{Connection, ConnectionError, QUERY_TIME_MAX, within};
+use vt_client::{Connection, ConnectionError, QUERY_TIME_MAX};
 use vt_proto::workflow::{HIDDEN_PREFIX, SCHEMA_PREFIX};
 
-use crate::{error::Result, server::Queries as _};
+use crate::{error::Result, server::Queries as _, zone::run_ddl};
 
 /// The table of those statements, in the schema of the workflow's state.
 pub const REPAIR: &str = "repair";
@@ -54,9 +54,9 @@ pub async fn repair(server: &mut Connection, workflow: u64) -> Result<()> {
 /// Runs statements of which some may have run already.
 pub async fn run_needed(server: &mut Connection, statements: &[Vec<u8>]) -> Result<()> {
     for sql in statements {
-        match within(STATEMENT_TIME_MAX, server.begin_query(sql)).await {
+        match run_ddl(server, sql, STATEMENT_TIME_MAX).await {
             Err(ConnectionError::Refused { code, .. }) if NOT_NEEDED.contains(&code) => {}
-            outcome => drop(outcome?),
+            outcome => outcome?,
         }
     }
     Ok(())

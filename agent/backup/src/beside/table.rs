@@ -3,7 +3,7 @@
 //! An INSERT computes generated columns, indexes and checks again, in its session's time zone. Nothing records the zone in
 //! which the rows were written, so the primary's is tried first, and then UTC.
 
-use vt_client::{Connection, ConnectionError, within};
+use vt_client::{Connection, ConnectionError};
 use vt_store::Progress;
 
 use crate::{
@@ -12,6 +12,7 @@ use crate::{
     rows::{RowCopy, Rows, STEP_TIME_MAX},
     server::Queries as _,
     tables::{Column, Digest, NEUTRAL_SESSION, Table},
+    zone::{FirstWrite, run_ddl},
 };
 use vt_sql::splice::quoted_name;
 
@@ -24,7 +25,17 @@ pub(super) struct TableCopy<'a> {
     pub from: &'a Table,
     pub live: &'a mut Connection,
     pub to: &'a Table,
+    pub first_write: &'a FirstWrite,
     pub progress: &'a Progress,
+}
+
+/// The time zone in which rows are inserted.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Zone {
+    Server,
+    Utc,
+    /// UTC, which replicas are not told, because they compute nothing with it.
+    Any,
 }
 
 pub(super) struct Copied {
@@ -42,7 +53,7 @@ impl TableCopy<'_> {
         let create = [format!("CREATE TABLE {}", self.to).into_bytes(), definition].concat();
         let mut is_exact = true;
         if depends_on_zone {
-            if self.fill(&create, &given, true).await? {
+            if self.fill(&create, &given, Zone::Server).await? {
                 let (expected, found) = self.digests(&all).await?;
                 if expected == found {
                     return Ok(Copied {
@@ -59,7 +70,12 @@ impl TableCopy<'_> {
                 .query(&format!("DROP TABLE {}", self.to), STEP_TIME_MAX)
                 .await?;
         }
-        self.fill(&create, &given, false).await?;
+        let zone = if depends_on_zone {
+            Zone::Utc
+        } else {
+            Zone::Any
+        };
+        self.fill(&create, &given, zone).await?;
         let (expected, found) = self.digests(&given).await?;
         if expected != found {
             return Err(self.from.finding(format!(
@@ -77,13 +93,9 @@ impl TableCopy<'_> {
     }
 
     /// Creates and fills the table. Returns false if the rows violate a constraint in the server's time zone.
-    async fn fill(
-        &mut self,
-        create: &[u8],
-        columns: &[Column],
-        in_server_zone: bool,
-    ) -> Result<bool> {
-        within(STEP_TIME_MAX, self.live.begin_query(create)).await?;
+    async fn fill(&mut self, create: &[u8], columns: &[Column], zone: Zone) -> Result<bool> {
+        run_ddl(self.live, create, STEP_TIME_MAX).await?;
+        let in_server_zone = zone == Zone::Server;
         if in_server_zone {
             self.live.run("SET time_zone = @@GLOBAL.time_zone").await?;
         }
@@ -92,6 +104,9 @@ impl TableCopy<'_> {
         copy.has_other_zone = in_server_zone;
         let mut fits = true;
         while fits && !copy.is_done {
+            if zone == Zone::Any {
+                self.first_write.begin(self.live).await?;
+            }
             match copy.step(self.scratch, self.live, self.progress).await {
                 Err(BackupError::Server(ConnectionError::Refused { code, .. }))
                     if in_server_zone && CONSTRAINT_ERRORS.contains(&code) =>
@@ -100,6 +115,9 @@ impl TableCopy<'_> {
                 }
                 other => _ = other?,
             }
+            self.live
+                .query("COMMIT AND NO CHAIN NO RELEASE", STEP_TIME_MAX)
+                .await?;
         }
         copy.abandon(self.scratch).await?;
         self.live.run(NEUTRAL_SESSION).await?;

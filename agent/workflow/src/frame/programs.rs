@@ -140,7 +140,7 @@ impl Session {
 
     /// Runs the statements that set variables, create an object and reset the variables. The last runs in any case.
     pub async fn create_with(&mut self, statements: &[Vec<u8>; 3]) -> Result<()> {
-        let created = self.run_all(&statements[..2]).await;
+        let created = self.run_ddl(&statements[..2]).await;
         self.run_all(&statements[2..]).await?;
         created
     }

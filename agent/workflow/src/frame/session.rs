@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use vt_backup::Server;
+use vt_backup::{Server, zone};
 use vt_client::{Connection, Row, within};
 use vt_proto::{gtid::GtidSet, workflow::Mark};
 use vt_sql::base_table::hold_tables;
@@ -173,7 +173,15 @@ impl Session {
     /// Runs DDL that affects no application table, and marks it as internal in the binary log.
     pub async fn ddl(&mut self, id: u64, sql: &str) -> Result<()> {
         let marked = format!("{}{sql}", Mark::Internal.comment(id));
-        self.run(&marked).await.map(drop)
+        self.run_ddl(&[marked.into_bytes()]).await
+    }
+
+    /// Like [`Self::run_all`], but in the server's time zone. [`zone`] has the reason.
+    pub async fn run_ddl(&mut self, statements: &[Vec<u8>]) -> Result<()> {
+        for sql in statements {
+            zone::run_ddl(&mut self.connection, sql, STATEMENT_TIME_MAX).await?;
+        }
+        Ok(())
     }
 
     /// Runs a query and returns its rows as strings. NULL becomes an empty string.

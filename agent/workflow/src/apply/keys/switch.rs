@@ -115,7 +115,7 @@ impl Copier {
         let mut statements = ties.before_exchange(places, self.side);
         statements.push(format!("{}{rename}", mark.comment(places.id)).into_bytes());
         for (done, statement) in statements.chunks(1).enumerate() {
-            match session.run_all(statement).await {
+            match session.run_ddl(statement).await {
                 // After any other error the next session finds out what has happened, and repairs it.
                 Err(error @ Error::Server { .. })
                     if self.state.has_ties && !error.is_temporary() =>
@@ -134,7 +134,7 @@ impl Copier {
         } else {
             Side::New
         };
-        session.run_all(&ties.finish(places, after)).await?;
+        session.run_ddl(&ties.finish(places, after)).await?;
         Ok(None)
     }
 

@@ -1,9 +1,6 @@
 //! Creates a shard's empty tables, and after the copy its counters and stored programs.
 
-use std::time::Duration;
-
 use vt_backup::{definition, tables::Table};
-use vt_client::within;
 use vt_planner::sharding::{COUNTER_COLUMNS, COUNTER_TABLE};
 use vt_proto::workflow::Mark;
 
@@ -13,8 +10,6 @@ use crate::error::{Error, Result};
 use crate::frame::session::{Session, number};
 use crate::plan::reverse::without_next_id;
 use crate::plan::table::{Name, literal};
-
-const CREATE_TIME_MAX: Duration = Duration::from_secs(3_600);
 
 /// The control table key for the checksum of the definitions from which a shard's tables were created.
 fn created(schema: &str) -> String {
@@ -82,12 +77,8 @@ impl ShardCopier<'_> {
                 Mark::Internal.comment(id),
                 copy_of(table, schema, false)
             );
-            within(
-                CREATE_TIME_MAX,
-                own.connection
-                    .begin_query(&[head.as_bytes(), &definition].concat()),
-            )
-            .await?;
+            own.run_ddl(&[[head.as_bytes(), &definition].concat()])
+                .await?;
         }
         Ok(())
     }
