@@ -12,7 +12,7 @@ use vt_proto::{
     workflow::{self, Mark},
 };
 use vt_sql::LexOptions;
-use vt_sql::ddl::{AlterSettings, TableChange};
+use vt_sql::ddl::{AlterSettings, NameCase, TableChange};
 
 use self::copies::Copies;
 use crate::apply::keys::job::{CopyKind, Job};
@@ -24,7 +24,7 @@ use crate::plan::{
     places::Side,
     reverse,
     table::{Name, quoted},
-    ties::Ties,
+    ties::{Ties, order::sort_parents_first},
     work::Plan,
 };
 
@@ -197,7 +197,10 @@ async fn plan_copies(
             plan.opposite.push(back);
         }
     }
-    plan.old_tables = vec![changes.iter().map(|it| it.table.clone()).collect(); old.len()];
-    plan.new_tables.clone_from(&plan.old_tables);
+    [plan.old_tables, plan.new_tables] = [0, 1].map(|side| {
+        let mut tables = Vec::from_iter(changes.iter().map(|it| it.table.clone()));
+        sort_parents_first(&mut tables, |it| it, &ties.keys[side], NameCase::Sensitive);
+        vec![tables; old.len()]
+    });
     Ok(plan)
 }

@@ -1,13 +1,14 @@
 //! What ties a workflow's tables to others: foreign keys and triggers. It is read once and stored with the workflow,
 //! because the tables that are not in use cannot keep them.
 
+pub mod order;
 mod switch;
 pub mod widen;
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
-use vt_sql::ddl::TableChange;
+use vt_sql::ddl::{NameCase, TableChange};
 
 use super::programs::{Program, Variables};
 use super::table::{Name, joined, quoted};
@@ -179,6 +180,13 @@ impl Ties {
 
     pub fn has(&self, table: &str) -> bool {
         self.tables.iter().any(|it| it == table)
+    }
+
+    /// The exchanged tables of a side, in the order in which they are renamed.
+    pub fn parents_first(&self, side: usize) -> Vec<String> {
+        let (mut tables, keys) = (self.tables.clone(), &self.keys[side]);
+        order::sort_parents_first(&mut tables, |it| it, keys, NameCase::Sensitive);
+        tables
     }
 
     /// The keys of either side from or to an exchanged table.

@@ -3,6 +3,7 @@
 use vt_backup::tables::Table;
 use vt_planner::sharding::COUNTER_COLUMNS;
 use vt_proto::workflow::{Mark, UNVERIFIED};
+use vt_sql::ddl::NameCase;
 
 use super::job::Job;
 use crate::error::{Error, Result};
@@ -10,6 +11,7 @@ use crate::frame::session::Session;
 use crate::plan::{
     replay::{PARKED_PREFIX, parked_name},
     table::{joined, list, literal, quoted},
+    ties::order::sort_parents_first,
 };
 
 /// MySQL's ER_SCHEMA_READ_ONLY.
@@ -121,18 +123,17 @@ impl Session {
             if !are_parked {
                 both.reverse();
             }
-            present
-                .contains(&both[0])
-                .then(|| format!("{} TO {}", both[0], both[1]))
+            present.contains(&both[0]).then_some(both)
         };
-        let renames = joined(names.iter().filter_map(rename), ", ");
-        if renames.is_empty() {
-            Ok(())
-        } else {
-            self.run(&format!("{mark}RENAME TABLE {renames}"))
-                .await
-                .map(drop)
+        let mut pairs = Vec::from_iter(names.iter().filter_map(rename));
+        if pairs.is_empty() {
+            return Ok(());
         }
+        let keys = self.foreign_keys(schema).await?;
+        sort_parents_first(&mut pairs, |it| &it[0].name, &keys, NameCase::Sensitive);
+        let renames = pairs.iter().map(|[from, to]| format!("{from} TO {to}"));
+        let sql = format!("{mark}RENAME TABLE {}", joined(renames, ", "));
+        self.run(&sql).await.map(drop)
     }
 
     /// Renames the copy's tables to hidden names if they are writable under their real ones, as after a failed switch.

@@ -15,7 +15,7 @@ use crate::plan::{
     layout::{Extent, lookup_definition},
     places::Side,
     table::{Name, joined, list, quoted},
-    ties::Ties,
+    ties::{Ties, order::sort_parents_first},
     work::Plan,
 };
 
@@ -331,6 +331,13 @@ pub async fn plan_tables(
         }
     }
     plan.old_tables = inventory.tables;
+    let (mut keys, case) = (Vec::new(), session.name_case().await?);
+    for schema in BTreeSet::from_iter(inventory.copied.iter().map(|it| &it.schema)) {
+        keys.extend(session.foreign_keys(schema).await?);
+    }
+    for tables in plan.old_tables.iter_mut().chain([&mut new_tables]) {
+        sort_parents_first(tables, |it| it, &keys, case);
+    }
     plan.new_tables = vec![new_tables; job.places.new_homes.len()];
     Ok(plan)
 }

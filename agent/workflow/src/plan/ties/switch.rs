@@ -268,7 +268,8 @@ impl<'a> Pairs<'a> {
     }
 
     fn rename(&self, hides: bool) -> Option<Vec<u8>> {
-        let tables = Vec::from_iter(self.ties.tables.iter().filter(|it| self.ties.hides(it)));
+        let mut tables = self.ties.parents_first(self.used);
+        tables.retain(|it| self.ties.hides(it));
         let each = self.schemas.iter().flat_map(|(home, _)| {
             tables.iter().map(move |table| {
                 let own = Name::new(home, table);
