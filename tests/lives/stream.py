@@ -74,6 +74,8 @@ class Stream(Consumer):
             for sql in re.findall(rf"(?m)^(?:BINLOG '\n[^']*'|ALTER TABLE .*|{SETTING})", self.text):
                 if sql.startswith(("SET", "/*")):
                     settings.append(sql.removesuffix("/*!*/;"))
+                    # Generated columns are computed again.
+                    session.run(settings[-1])
                     continue
                 if sql.startswith("ALTER"):
                     with self.world.direct(Client()) as applier:

@@ -261,3 +261,21 @@ def a_row_that_changes_its_replica_set_is_not_lost_with_minimal_metadata(stage: 
     for verb, key, place in re.findall(r"### (INSERT|DELETE) .*\n.*\n### +@1=(\d+).*\n### +@2=(\d+)", consumer.text):
         rows[key] = place if verb == "INSERT" else None
     equal(rows, {"1": "4", "2": "1"}, "the consumer's rows")
+
+
+@scenario(254)
+def a_replica_of_a_keyspace_computes_generated_columns_in_the_writers_settings(stage: Stage) -> None:
+    name = stage.keyspace("--sharded", "--shards=2", f"--replica-set={MAIN}", f"--replica-set={SECOND}")
+    stage.cluster.vtctl("vschema", "apply", "--keyspace", name, "-", stdin=json.dumps(vschema_of(t=("id", "hash"))))
+    session = stage.application(name)
+    with plain_replica(stage.cluster, name, is_of_keyspace=True) as replica:
+        replica.run(f"CREATE DATABASE {name}")
+        session.run(
+            "CREATE TABLE t (id INT PRIMARY KEY, at TIMESTAMP NULL, due DATETIME, hour INT AS (HOUR(at)) STORED, day DATE AS (DATE(due)) STORED)",
+            "SET time_zone = '+09:00', sql_mode = ''",
+        )
+        # The second INSERT is a transaction on both replica sets.
+        for ids in ((2,), (1, 4)):
+            session.run("INSERT INTO t (id, at, due) VALUES " + ", ".join(f"({it}, '2026-01-01 03:00', '0000-00-00')" for it in ids))
+        catch_up(stage.cluster, replica, (MAIN, SECOND))
+        same_rows(replica.rows(f"SELECT id, hour, day + 0 FROM {name}.t"), [(it, 3, 0) for it in (1, 2, 4)], "the replica's rows")

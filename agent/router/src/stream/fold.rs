@@ -11,7 +11,7 @@ use vt_proto::gtid::GtidSource;
 use vt_wire::Malformed;
 use vt_wire::binlog::EventHeader;
 use vt_wire::binlog::rows::is_xa_prepare;
-use vt_wire::binlog::statement::statement_event;
+use vt_wire::binlog::statement::{statement_event, statement_event_with, transaction_settings};
 use vt_wire::binlog::stream::{Begin, Event, StreamReader};
 use vt_wire::binlog::xa::{XaStatement, commit_event, rotation_at, with_length};
 
@@ -35,6 +35,8 @@ pub struct Branch {
     pub gtid: Gtid,
     length: u64,
     has_checksums: bool,
+    /// The session variables of its XA START.
+    settings: Vec<u8>,
     /// `None` if the events were too large to buffer.
     pub events: Option<Vec<u8>>,
 }
@@ -86,7 +88,7 @@ impl Commit {
                 "binlog_checksum changed while an XA transaction was prepared",
             ));
         }
-        let begin = statement_event(&self.last_event, "", "BEGIN", sums);
+        let begin = statement_event_with(&self.last_event, &branch.settings, ("", "BEGIN"), sums);
         let end = commit_event(&self.last_event, sums);
         let length = branch.length + (begin.len() + end.len()) as u64;
         let gtid = with_length(&self.gtid_event, length, sums)?;
@@ -185,6 +187,7 @@ impl Folder {
                     gtid,
                     length: 0,
                     has_checksums: self.reader.has_checksums(),
+                    settings: transaction_settings(&event)?.to_vec(),
                     events: Some(Vec::new()),
                 };
                 self.position = Position::InBranch(gtid_event, xid.to_vec(), branch);

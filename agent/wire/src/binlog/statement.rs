@@ -1,6 +1,7 @@
 //! Builds QUERY events, with the session variables under which a replica runs their statements.
 
-use super::EventType;
+use super::{EVENT_HEADER_LENGTH, EventType};
+use crate::{Malformed, PayloadReader};
 
 /// The status variable for character sets: utf8mb4_0900_ai_ci for client, connection and server.
 const UTF8: [u8; 7] = [4, 255, 0, 255, 0, 255, 0];
@@ -63,13 +64,35 @@ impl StatementSettings<'_> {
     }
 }
 
+/// The status variables of a BEGIN or XA START in which a replica computes the transaction's generated columns, such as
+/// `sql_mode` and the time zone. MySQL writes them first. Those that follow may name schemas and accounts.
+pub fn transaction_settings(query: &[u8]) -> Result<&[u8], Malformed> {
+    let mut reader = PayloadReader::new(query);
+    reader.take(EVENT_HEADER_LENGTH + 11)?;
+    let length = reader.u16()?;
+    let all = reader.take(length.into())?;
+    let mut status = PayloadReader::new(all);
+    loop {
+        let read = all.len() - status.rest().len();
+        let length = match status.u8() {
+            Ok(7) => 2,
+            Ok(0 | 3) => 4,
+            Ok(4) => 6,
+            Ok(1) => 8,
+            Ok(5 | 6) => status.u8()?,
+            _ => return Ok(&all[..read]),
+        };
+        status.take(length.into())?;
+    }
+}
+
 /// A QUERY event for UTF-8 text, with the time, server and position of the event `like`.
 #[must_use]
 pub fn statement_event(like: &[u8], schema: &str, text: &str, has_checksum: bool) -> Vec<u8> {
     statement_event_with(like, &[], (schema, text), has_checksum)
 }
 
-/// Like [`statement_event`], with a result of [`StatementSettings::status`] unless that is empty.
+/// Like [`statement_event`], with these status variables unless they are empty.
 #[must_use]
 pub fn statement_event_with(
     like: &[u8],
@@ -110,5 +133,14 @@ mod tests {
         assert_eq!(settings.status(), expected);
         let event = statement_event_with(&[], expected, ("s", "DO 0"), false);
         assert_eq!(event[30..], [&[34, 0], &expected[..], b"s\0DO 0"].concat());
+    }
+
+    #[test]
+    fn the_settings_of_a_transaction_end_before_the_names_of_schemas() {
+        let kept = b"\x01\x01\0\0\0\0\0\0\0\x06\x03std\x05\x06+02:00\x07\x04\0";
+        for rest in [&b""[..], b"\x0C\x01other\0"] {
+            let event = statement_event_with(&[], &[kept, rest].concat(), ("s", "BEGIN"), true);
+            assert_eq!(transaction_settings(&event), Ok(&kept[..]));
+        }
     }
 }

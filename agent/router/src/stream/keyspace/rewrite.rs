@@ -4,7 +4,7 @@ use vt_proto::gtid::GtidSet;
 use vt_proto::workflow::{Mark, SCHEMA_PREFIX};
 use vt_wire::Malformed;
 use vt_wire::binlog::edit::{ChosenTables, at_offset, heartbeat, with_statement, with_table};
-use vt_wire::binlog::statement::{statement_event, statement_event_with};
+use vt_wire::binlog::statement::{statement_event, statement_event_with, transaction_settings};
 use vt_wire::binlog::stream::{Event, rotation, without_checksum};
 use vt_wire::binlog::xa::with_length;
 use vt_wire::binlog::{EventHeader, EventType, MAGIC};
@@ -273,6 +273,15 @@ RouterError::Stream(format!(
         let (name, sums) = (self.keyspace.as_str(), self.open.has_checksums);
         if self.open.is_copy && SAVEPOINT_WORDS.iter().any(|it| text.starts_with(it)) {
             return Ok(None);
+        }
+        if text == b"BEGIN" {
+            let settings = transaction_settings(event).map_err(unreadable)?;
+            return Ok(Some(statement_event_with(
+                event,
+                settings,
+                ("", "BEGIN"),
+                sums,
+            )));
         }
         if CONTROL_WORDS.iter().any(|it| text.starts_with(it)) {
             return Ok(Some(statement_event(
