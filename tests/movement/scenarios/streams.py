@@ -277,5 +277,7 @@ def a_replica_of_a_keyspace_computes_generated_columns_in_the_writers_settings(s
         # The second INSERT is a transaction on both replica sets.
         for ids in ((2,), (1, 4)):
             session.run("INSERT INTO t (id, at, due) VALUES " + ", ".join(f"({it}, '2026-01-01 03:00', '0000-00-00')" for it in ids))
+        session.run("BEGIN", "UPDATE t SET due = NULL WHERE id = 2", "SET sql_mode = 'ANSI_QUOTES'", "SAVEPOINT a")
+        session.run("UPDATE t SET due = '0000-00-00' WHERE id = 2", "COMMIT")
         catch_up(stage.cluster, replica, (MAIN, SECOND))
         same_rows(replica.rows(f"SELECT id, hour, day + 0 FROM {name}.t"), [(it, 3, 0) for it in (1, 2, 4)], "the replica's rows")

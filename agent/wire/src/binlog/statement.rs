@@ -64,7 +64,7 @@ impl StatementSettings<'_> {
     }
 }
 
-/// The status variables of a BEGIN or XA START in which a replica computes the transaction's generated columns, such as
+/// The status variables of a BEGIN, XA START or SAVEPOINT in which a replica runs the transaction, such as
 /// `sql_mode` and the time zone. MySQL writes them first. Those that follow may name schemas and accounts.
 pub fn transaction_settings(query: &[u8]) -> Result<&[u8], Malformed> {
     let mut reader = PayloadReader::new(query);

@@ -274,20 +274,14 @@ RouterError::Stream(format!(
         if self.open.is_copy && SAVEPOINT_WORDS.iter().any(|it| text.starts_with(it)) {
             return Ok(None);
         }
-        if text == b"BEGIN" {
+        if CONTROL_WORDS.iter().any(|it| text.starts_with(it)) {
+            // The sql_mode also decides how the name of a savepoint is quoted.
             let settings = transaction_settings(event).map_err(unreadable)?;
+            let text = String::from_utf8_lossy(text);
             return Ok(Some(statement_event_with(
                 event,
                 settings,
-                ("", "BEGIN"),
-                sums,
-            )));
-        }
-        if CONTROL_WORDS.iter().any(|it| text.starts_with(it)) {
-            return Ok(Some(statement_event(
-                event,
-                "",
-                &String::from_utf8_lossy(text),
+                ("", &text),
                 sums,
             )));
         }
