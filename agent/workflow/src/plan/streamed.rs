@@ -49,7 +49,10 @@ impl Flow {
             let has_lost_no_digit = scale(&pair.0)
                 .zip(scale(&pair.1))
                 .is_some_and(|(new, old)| new >= old);
-            !pair.0.is_generated && (comparable(pair).is_some() || has_lost_no_digit)
+            let is_unpadded = |it| type_name(it) == "varbinary" || type_name(it).ends_with("blob");
+            let has_same_bytes = is_unpadded(&pair.0) && is_unpadded(&pair.1);
+            !pair.0.is_generated
+                && (comparable(pair).is_some() || has_lost_no_digit || has_same_bytes)
         };
         // The former table has generated values from other sessions, and so perhaps from other time zones.
         self.extra().is_empty() && !self.needs_local_time && self.copied().iter().all(is_kept)
@@ -214,5 +217,12 @@ mod tests {
         let keeps = |new| flow(new, "a decimal(8,3)", None, "+00:00").keeps_values();
         assert!(keeps("a decimal(20,6)") && keeps("a decimal(9,3)"));
         assert!(!keeps("a decimal(20,2)") && !keeps("a double(20,6)"));
+    }
+
+    #[test]
+    fn the_way_back_of_a_blob_keeps_its_values_unless_the_change_has_padded_them() {
+        let keeps = |new| flow(new, "a blob", None, "+00:00").keeps_values();
+        assert!(keeps("a longblob") && keeps("a varbinary(300)"));
+        assert!(!keeps("a binary(9)"));
     }
 }
