@@ -1,4 +1,4 @@
-"""Workflows and restores leave the time zone of a replica's applier as it is."""
+"""Replicas compute what workflows and restores copy in the right time zone, and keep theirs for applications."""
 
 import os
 import re
@@ -6,9 +6,10 @@ import subprocess
 
 from ..cluster import MAIN, SECOND
 from ..copies import back_up
-from ..expect import PATIENCE_SECONDS, Cases, equal
+from ..expect import PATIENCE_SECONDS, Cases, contains, equal
 from ..stage import Stage, scenario, vschema_of
 from .moves import COPY
+from .over_shards import alter_online
 from .restores import now, restored
 
 ZONE = "+05:30"
@@ -71,4 +72,33 @@ def only_the_servers_time_zone_reaches_the_replicas(stage: Stage) -> None:
     workflow.wait("ready")
     workflow.switch_and_complete()
     check(name, "a sharding")
+    cases.finish()
+
+
+@scenario(255, own_cluster=(2, 2), my_cnf=(f"default_time_zone={ZONE}",))
+def checks_and_generated_columns_are_computed_in_the_zone_of_the_alter(stage: Stage) -> None:
+    name, cases = stage.keyspace(), Cases()
+    session = stage.application(name)
+    for table in "tu":
+        session.run(f"CREATE TABLE {table} (id INT PRIMARY KEY, at TIMESTAMP NULL)", f"INSERT INTO {table} VALUES (1, '2020-01-01 01:00')")
+    with cases.case("another zone than the server's"):
+        other = stage.application(name)
+        other.run("SET time_zone = '+09:00'")
+        alter_online(other, "ALTER TABLE u ADD hour INT AS (HOUR(at)) STORED")
+        for alias, server in stage.cluster.servers(MAIN):
+            equal(server.value(f"SELECT hour FROM {name}.u"), 4, f"the hour on {alias}")
+        session.run("DROP TABLE u")
+    stage.end_workflows()
+    # In UTC, the row is of the year before.
+    with cases.case("a check that the row violates"):
+        workflow = stage.alter(name, "t", "ADD CHECK (at < '2020-01-01')")
+        contains(workflow.wait("stopped", "ready")["error"] or "", "t_chk_1")
+        workflow.finish("cancel")
+    with cases.case("a check that it meets"):
+        workflow = stage.alter(name, "t", "ADD CHECK (at > '2020-01-01')")
+        workflow.wait("ready")
+        workflow.switch_and_complete()
+        move = stage.move(name, SECOND, COPY)
+        move.wait("ready")
+        move.switch_and_complete()
     cases.finish()

@@ -110,8 +110,13 @@ impl Session {
             "SELECT generation_expression FROM information_schema.columns WHERE {filter} AND generation_expression <> '' \
              UNION ALL SELECT expression FROM information_schema.statistics WHERE {filter} AND expression IS NOT NULL"
         );
+        let checks = format!(
+            "SELECT check_clause FROM information_schema.table_constraints JOIN information_schema.check_constraints \
+             USING (constraint_schema, constraint_name) WHERE {filter} AND constraint_type = 'CHECK' AND enforced = 'YES'"
+        );
         Ok(Table {
             expressions: self.column(&sql).await?,
+            checks: self.column(&checks).await?,
             name: name.table.clone(),
             columns,
             indexes: indexes.collect(),

@@ -37,6 +37,8 @@ pub struct Session {
     pub connection: Connection,
     /// The SET statement that [`Self::adapt_to`] ran last, so that it is not repeated.
     adapted: String,
+    /// Whether that statement has set the time zone in which the copy computes values.
+    has_local_time: bool,
 }
 
 pub fn text(field: Option<&Option<impl AsRef<[u8]>>>) -> String {
@@ -58,6 +60,7 @@ impl Session {
         let mut session = Self {
             connection: connection.map_err(|error| Error::Temporary(format!("mysqld: {error}")))?,
             adapted: String::new(),
+            has_local_time: false,
         };
         session.run(settings).await?;
         Ok(session)
@@ -70,7 +73,18 @@ impl Session {
             self.run(&sql).await?;
             self.adapted = sql;
         }
+        self.has_local_time = flow.needs_local_time;
         Ok(())
+    }
+
+    /// A term of 0 for the first write of a transaction. If replicas need the session's time zone to compute the rows
+    /// that follow, it uses that zone, so that MySQL logs it. See [`zone`].
+    pub fn zone_term(&self) -> &'static str {
+        if self.has_local_time {
+            "0 * HOUR(NOW())"
+        } else {
+            "0"
+        }
     }
 
     /// Applies a flow's session settings, and blocks DDL on its tables until the transaction ends.

@@ -69,16 +69,19 @@ pub struct Table {
     pub indexes: Vec<Index>,
     /// The expressions of generated columns and functional indexes, as the server shows them.
     pub expressions: Vec<String>,
+    /// The conditions of its CHECK constraints.
+    pub checks: Vec<String>,
     /// The lower-case names of the generated columns that are not stored.
     pub virtual_columns: Vec<String>,
 }
 
 impl Table {
-    /// Whether the value of one of its expressions may depend on the session's time zone.
+    /// Whether the value of one of its expressions or checks may depend on the session's time zone.
     pub fn computes_local_times(&self) -> bool {
         let mut columns = self.columns.iter();
+        let mut expressions = self.expressions.iter().chain(&self.checks);
         columns.any(|it| it.is_generated && type_name(it) == "timestamp")
-            || self.expressions.iter().any(|it| self.reads_local_time(it))
+            || expressions.any(|it| self.reads_local_time(it))
     }
 
     /// Whether an expression over its columns converts between instants and local times.

@@ -116,8 +116,9 @@ impl State {
     /// the engine's transactions by that change.
     pub async fn write(&self, session: &mut Session, places: &Places) -> Result<()> {
         let sql = format!(
-            "UPDATE {} SET writes = writes + 1, prepared = {}, position = '{}{}', switched = {}, switch_gtid = {}, diff = {}, cleaning = {}",
+            "UPDATE {} SET writes = writes + 1 + {}, prepared = {}, position = '{}{}', switched = {}, switch_gtid = {}, diff = {}, cleaning = {}",
             places.own_table(STATE),
+            session.zone_term(),
             self.is_prepared,
             if self.has_ties { WITH_TIES } else { "" },
             self.position,

@@ -92,6 +92,9 @@ impl<'a> Transaction<'a> {
 
     async fn save_position(&mut self) -> Result<()> {
         let copier = &mut *self.copier;
+        if let Some(flow) = copier.plan.flows.iter().find(|it| it.needs_local_time) {
+            copier.session.adapt_to(flow).await?;
+        }
         copier.state.position = copier.changes.position();
         copier
             .state

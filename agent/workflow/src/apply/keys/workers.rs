@@ -103,8 +103,10 @@ impl RangeWorker for Worker<'_> {
 
     async fn copy(&mut self, from: Option<&str>, to: Option<&str>) -> Result<u64> {
         let (id, table) = (self.id, self.places.own_table(WORKERS));
+        self.session.adapt_to(self.flow).await?;
+        let zero = self.session.zone_term();
         let sql = format!(
-            "INSERT INTO {table} VALUES ({id}, 0) ON DUPLICATE KEY UPDATE writes = writes + 1"
+            "INSERT INTO {table} VALUES ({id}, {zero}) ON DUPLICATE KEY UPDATE writes = writes + 1"
         );
         self.session.run(&sql).await?;
         let mut writer = Writer {
@@ -126,6 +128,7 @@ async fn end_round(copier: &mut Copier, number: usize, has_gaps: bool) -> Result
         session, places, ..
     } = copier;
     let (flow, progress) = (&copier.plan.flows[number], &copier.progress[number]);
+    session.adapt_to(flow).await?;
     copier.state.write(session, places).await?;
     // This also waits for a worker whose commit is still under way.
     session
