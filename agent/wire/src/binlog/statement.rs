@@ -74,16 +74,32 @@ pub fn transaction_settings(query: &[u8]) -> Result<&[u8], Malformed> {
     let mut status = PayloadReader::new(all);
     loop {
         let read = all.len() - status.rest().len();
-        let length = match status.u8() {
-            Ok(7) => 2,
-            Ok(0 | 3) => 4,
-            Ok(4) => 6,
-            Ok(1) => 8,
-            Ok(5 | 6) => status.u8()?,
+        match status.u8() {
+            Ok(code @ (0 | 1 | 3..=7)) => skip_status_variable(code, &mut status)?,
             _ => return Ok(&all[..read]),
-        };
-        status.take(length.into())?;
+        }
     }
+}
+
+/// Skips the value of a status variable. Values have no length prefix, so each kind must be known.
+pub(super) fn skip_status_variable(
+    code: u8,
+    status: &mut PayloadReader<'_>,
+) -> Result<(), Malformed> {
+    let length = match code {
+        7 | 8 => 2,
+        0 | 3 | 10 => 4,
+        4 => 6,
+        1 | 9 => 8,
+        5 | 6 => status.u8()?,
+        11 => {
+            let user_length = status.u8()?;
+            status.take(user_length.into())?;
+            status.u8()?
+        }
+        _ => return Err(Malformed("query event with an unknown status variable")),
+    };
+    status.take(length.into()).map(drop)
 }
 
 /// A QUERY event for UTF-8 text, with the time, server and position of the event `like`.

@@ -6,6 +6,7 @@ mod payload;
 use std::ops::Range;
 
 pub use self::payload::Payload;
+use super::statement::skip_status_variable;
 use super::{
     CHECKSUM_LENGTH, EVENT_HEADER_LENGTH, EventHeader, EventType, TransactionId, checksum,
     expect_field, format_has_checksums, parse_gtid, parse_tagged_gtid, variable_signed,
@@ -185,11 +186,6 @@ fn commit_time(reader: &mut PayloadReader<'_>) -> Result<u64, Malformed> {
     Ok(u64::from_le_bytes(bytes))
 }
 
-fn short_text<'a>(reader: &mut PayloadReader<'a>) -> Result<&'a [u8], Malformed> {
-    let length = reader.u8()?;
-    reader.take(length.into())
-}
-
 /// The schema and the table that a table map names.
 pub fn table_of(map: &[u8]) -> Result<(&[u8], &[u8]), Malformed> {
     let mut reader = PayloadReader::new(map);
@@ -211,23 +207,13 @@ fn statement(mut reader: PayloadReader<'_>) -> Result<Event<'_>, Malformed> {
     })
 }
 
-/// Reads status variable 12, the changed schemas. Earlier variables have no length prefix, so each must be known.
+/// Reads status variable 12, the changed schemas.
 fn changed_schemas(mut status: PayloadReader<'_>) -> Result<Vec<&[u8]>, Malformed> {
     loop {
         match status.u8()? {
-            7 | 8 => status.take(2)?,
-            0 | 3 | 10 => status.take(4)?,
-            4 => status.take(6)?,
-            1 | 9 => status.take(8)?,
-            5 | 6 => short_text(&mut status)?,
-            11 => short_text(&mut status).and_then(|_user| short_text(&mut status))?,
             12 => return (0..status.u8()?).map(|_| status.nul_bytes()).collect(),
-            _ => {
-                return Err(Malformed(
-                    "query event without a readable list of the schemas that it changes",
-                ));
-            }
-        };
+            code => skip_status_variable(code, &mut status)?,
+        }
     }
 }
 
