@@ -261,6 +261,12 @@ def a_row_that_changes_its_replica_set_is_not_lost_with_minimal_metadata(stage: 
     for verb, key, place in re.findall(r"### (INSERT|DELETE) .*\n.*\n### +@1=(\d+).*\n### +@2=(\d+)", consumer.text):
         rows[key] = place if verb == "INSERT" else None
     equal(rows, {"1": "4", "2": "1"}, "the consumer's rows")
+    # A mysqld that has not been restarted since an upgrade still has the setting.
+    for replica_set in (MAIN, SECOND):
+        for _, server in stage.cluster.servers(replica_set):
+            server.run("SET GLOBAL binlog_row_metadata = MINIMAL")
+    session.run("BEGIN", "UPDATE t SET place = 1 WHERE id = 1", "UPDATE t SET place = 4 WHERE id = 2", "COMMIT")
+    contains(consumer.read(), "binlog_row_metadata = MINIMAL")
 
 
 @scenario(254)

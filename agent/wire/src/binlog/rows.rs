@@ -227,6 +227,11 @@ pub fn is_insert(event: &[u8]) -> bool {
     EventHeader::parse(event).is_ok_and(|it| it.kind.0 == WRITE_ROWS)
 }
 
+#[must_use]
+pub fn is_delete(event: &[u8]) -> bool {
+    EventHeader::parse(event).is_ok_and(|it| it.kind.0 == DELETE_ROWS)
+}
+
 /// Whether the event ends an XA PREPARE. `XA COMMIT ... ONE PHASE` writes an event of the same type.
 #[must_use]
 pub fn is_xa_prepare(event: &[u8]) -> bool {

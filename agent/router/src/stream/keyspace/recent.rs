@@ -8,7 +8,8 @@
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
-use vt_wire::binlog::rows::keyed::{Change, KeyedTable};
+use vt_wire::binlog::rows::keyed::{Change, KeyedTable, PrimaryKey};
+use vt_wire::binlog::rows::{is_delete, is_insert};
 
 /// How long rows are remembered. A moved row's INSERT and DELETE are milliseconds apart, except in a failover.
 pub const WINDOW_US: u64 = 600_000_000;
@@ -45,9 +46,14 @@ struct Version {
     time_us: u64,
 }
 
-/// The row that would have to be sent again is no longer in memory.
+/// Why a DELETE cannot be followed by the rows that restore it.
 #[derive(Debug, PartialEq, Eq)]
-pub struct Forgotten;
+pub enum RowLoss {
+    /// The row that would have to be sent again is no longer in memory.
+    Forgotten,
+    /// Another shard has just inserted rows, and the log does not say which columns are the key.
+    KeyNotLogged,
+}
 
 #[derive(Default)]
 pub struct RecentRows {
@@ -55,6 +61,10 @@ pub struct RecentRows {
     tables: BTreeMap<(Name, Name), Rc<Table>>,
     /// The tables of the open transaction, by table id.
     open: BTreeMap<Vec<u8>, Rc<Table>>,
+    /// The shard and name of its tables whose keys are not logged, by table id.
+    open_without_key: BTreeMap<Vec<u8>, (Name, Name)>,
+    /// The time of the last INSERT into such a table, by shard and name.
+    inserts_without_key: BTreeMap<(Name, Name), u64>,
     time_us: u64,
     /// The sequence number that the next remembered row gets.
     pub next: u64,
@@ -71,16 +81,27 @@ pub struct RecentRows {
 impl RecentRows {
     pub fn begin(&mut self, time_us: u64) {
         self.open.clear();
+        self.open_without_key.clear();
+        self.inserts_without_key
+            .retain(|_, it| it.saturating_add(WINDOW_US) >= time_us);
         self.time_us = time_us;
         self.trim();
     }
 
     /// Records a table map event. `map` is the event as it is sent to the client.
     pub fn take_table(&mut self, (shard, name): (&[u8], &[u8]), map: &[u8], has_checksum: bool) {
-        let Ok(Some(layout)) = KeyedTable::parse(map, has_checksum) else {
-            return;
+        let (id, names) = (
+            KeyedTable::id_in(map).to_vec(),
+            (Name::from(shard), Name::from(name)),
+        );
+        let layout = match KeyedTable::parse(map, has_checksum) {
+            Ok(PrimaryKey::Listed(layout)) => layout,
+            Ok(PrimaryKey::NotLogged) => {
+                self.open_without_key.insert(id, names);
+                return;
+            }
+            Ok(PrimaryKey::Absent) | Err(_) => return,
         };
-        let names = (Name::from(shard), Name::from(name));
         let known = self.tables.get(&names).filter(|it| it.layout == layout);
         let (shard, name) = names.clone();
         let table = known.cloned().unwrap_or_else(|| {
@@ -90,18 +111,14 @@ impl RecentRows {
                 layout,
             })
         });
-        self.open
-            .insert(KeyedTable::id_in(map).to_vec(), Rc::clone(&table));
+        self.open.insert(id, Rc::clone(&table));
         self.tables.insert(names, table);
     }
 
     /// Remembers a row event's rows. Returns extra events to send after it, to restore rows that changed shard.
-    pub fn take_rows(
-        &mut self,
-        event: &[u8],
-        has_checksum: bool,
-    ) -> Result<Vec<Vec<u8>>, Forgotten> {
+    pub fn take_rows(&mut self, event: &[u8], has_checksum: bool) -> Result<Vec<Vec<u8>>, RowLoss> {
         let mut events = Vec::new();
+        self.check_key_is_logged(event)?;
         let Some(table) = self.open.get(KeyedTable::id_in(event)).cloned() else {
             return Ok(events);
         };
@@ -140,6 +157,28 @@ impl RecentRows {
         }
         self.trim();
         Ok(events)
+    }
+
+    /// Fails for a DELETE that may belong to another shard's INSERT, if either was logged without its key.
+    fn check_key_is_logged(&mut self, event: &[u8]) -> Result<(), RowLoss> {
+        let id = KeyedTable::id_in(event);
+        let without_key = self.open_without_key.get(id);
+        if let Some(names) = without_key.filter(|_| is_insert(event)) {
+            self.inserts_without_key.insert(names.clone(), self.time_us);
+        }
+        let names = without_key
+            .cloned()
+            .or_else(|| Some(self.open.get(id)?.names()));
+        let Some((shard, name)) = names.filter(|_| is_delete(event)) else {
+            return Ok(());
+        };
+        let is_other = |it: &(Name, Name)| it.0 != shard && it.1 == name;
+        if self.inserts_without_key.keys().any(is_other)
+            || without_key.is_some() && self.tables.keys().any(is_other)
+        {
+            return Err(RowLoss::KeyNotLogged);
+        }
+        Ok(())
     }
 
     /// Forgets the rows that a statement may have removed, or given to other shards.
@@ -204,8 +243,8 @@ impl RecentRows {
             .copied()
     }
 
-    fn current(&self, number: u64) -> Result<(&KeyedTable, &[u8]), Forgotten> {
-        let table = &self.versions.get(&number).ok_or(Forgotten)?.table;
+    fn current(&self, number: u64) -> Result<(&KeyedTable, &[u8]), RowLoss> {
+        let table = &self.versions.get(&number).ok_or(RowLoss::Forgotten)?.table;
         let is_current = self
             .outdated
             .get(&table.names())
@@ -214,7 +253,7 @@ impl RecentRows {
             .rows
             .get(&number)
             .filter(|_| is_current)
-            .ok_or(Forgotten)?;
+            .ok_or(RowLoss::Forgotten)?;
         Ok((&table.layout, row))
     }
 
@@ -267,17 +306,32 @@ mod tests {
         event(kind, &body).to_vec()
     }
 
+    /// The optional fields of a table map: with the primary key, with column names only, and with neither.
+    const KEY: &[u8] = &[8, 1, 0];
+    const NAMES: &[u8] = b"\x04\x06\x01a\x01b\x01c";
+    const MINIMAL: &[u8] = &[];
+
     /// Passes one row event to `recent`, and returns the row events that must follow it.
     fn take(
         recent: &mut RecentRows,
         shard: &str,
         kind: u8,
         images: &[(u8, &str)],
-    ) -> Result<Vec<Vec<u8>>, Forgotten> {
+    ) -> Result<Vec<Vec<u8>>, RowLoss> {
+        take_with(recent, (shard, KEY), kind, images)
+    }
+
+    fn take_with(
+        recent: &mut RecentRows,
+        (shard, metadata): (&str, &[u8]),
+        kind: u8,
+        images: &[(u8, &str)],
+    ) -> Result<Vec<Vec<u8>>, RowLoss> {
         let map = [
             &[7, 0, 0, 0, 0, 0, 0, 0][..],
             b"\x01s\0\x04item\0",
-            &[3, 1, 252, 1, 1, 4, 6, 8, 1, 0],
+            &[3, 1, 252, 1, 1, 4, 6],
+            metadata,
         ];
         recent.begin(0);
         recent.take_table(
@@ -335,10 +389,31 @@ mod tests {
     }
 
     #[test]
+    fn a_delete_that_may_be_of_a_moved_row_is_an_error_if_the_key_is_not_logged() {
+        for (case, inserted, deleted, is_error) in [
+            ("both", ("s$b", MINIMAL), ("s$a", MINIMAL), true),
+            ("the INSERT", ("s$b", MINIMAL), ("s$a", KEY), true),
+            ("the DELETE", ("s$b", KEY), ("s$a", MINIMAL), true),
+            ("one shard", ("s$a", MINIMAL), ("s$a", MINIMAL), false),
+            ("no primary key", ("s$b", NAMES), ("s$a", NAMES), false),
+        ] {
+            let recent = &mut RecentRows::default();
+            take_with(recent, inserted, INSERT, &[(1, "new")]).unwrap();
+            let found = take_with(recent, deleted, DELETE, &[(1, "old")]).err();
+            assert_eq!(found, is_error.then_some(RowLoss::KeyNotLogged), "{case}");
+            recent.begin(WINDOW_US + 1);
+            assert!(take(recent, "s$a", DELETE, &[(2, "old")]).is_ok(), "{case}");
+        }
+    }
+
+    #[test]
     fn needing_a_row_that_was_too_large_to_cache_is_an_error() {
         let recent = &mut RecentRows::default();
         take(recent, "s$b", INSERT, &[(1, &"x".repeat(ROW_BYTES_MAX))]).unwrap();
-        assert_eq!(take(recent, "s$a", DELETE, &[(1, "old")]), Err(Forgotten));
+        assert_eq!(
+            take(recent, "s$a", DELETE, &[(1, "old")]),
+            Err(RowLoss::Forgotten)
+        );
         recent.begin(WINDOW_US + 1);
         assert_eq!(
             (recent.key_bytes, recent.row_bytes, recent.numbers.len()),

@@ -11,7 +11,7 @@ use vt_wire::binlog::{EventHeader, EventType, MAGIC};
 
 use super::column_switch::ColumnSwitch;
 use super::granted::GrantedTables;
-use super::recent::RecentRows;
+use super::recent::{RecentRows, RowLoss};
 use super::reference_tables::ReferenceTables;
 use crate::error::RouterError;
 use crate::stream::feed::{Feed, HELD_BYTES_MAX, switched};
@@ -24,6 +24,10 @@ const FILE_BYTES_MAX: u32 = 1 << 30;
 const HIDDEN_PREFIX: &str = "_vitrail_";
 const CONTROL_WORDS: [&[u8]; 4] = [b"BEGIN", b"COMMIT", b"ROLLBACK", b"SAVEPOINT "];
 const SAVEPOINT_WORDS: [&[u8]; 2] = [b"SAVEPOINT ", b"ROLLBACK TO "];
+const FORGOTTEN: &str = "deletes rows that have moved to another shard, and the router cannot send them again. Start from \
+    a new copy of the data, change sharding keys in smaller transactions, and leave binlog_row_value_options empty";
+const KEY_NOT_LOGGED: &str = "deletes rows that may have moved to another shard, and with binlog_row_metadata = MINIMAL \
+    the router cannot tell. Set that to FULL on each mysqld, and ten minutes later start from a new copy of the data";
 
 #[must_use]
 pub fn file_name(keyspace: &str, number: u32) -> String {
@@ -254,13 +258,18 @@ impl Rewriter {
         let Some(recent) = &mut self.recent else {
             return Ok(Vec::new());
         };
-        recent.take_rows(event, self.open.has_checksums).map_err(|_| {
-let mut gtid = GtidSet::new();
-if let Some((source, number)) = self.open.gtid.clone() { gtid.add(source, number, number); }
-RouterError::Stream(format!(
-"transaction {gtid} deletes rows that have moved to another shard, and the router cannot send them again. Start from \
-                 a new copy of the data, change sharding keys in smaller transactions, and leave binlog_row_value_options empty"))
-})
+        let rows = recent.take_rows(event, self.open.has_checksums);
+        rows.map_err(|loss| {
+            let mut gtid = GtidSet::new();
+            if let Some((source, number)) = self.open.gtid.clone() {
+                gtid.add(source, number, number);
+            }
+            let reason = match loss {
+                RowLoss::Forgotten => FORGOTTEN,
+                RowLoss::KeyNotLogged => KEY_NOT_LOGGED,
+            };
+            RouterError::Stream(format!("transaction {gtid} {reason}"))
+        })
     }
 
     /// Rewrites a statement event. DDL runs in every shard, and the client gets only the first shard's.

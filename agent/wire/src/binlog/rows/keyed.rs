@@ -10,6 +10,8 @@ use crate::{Malformed, PayloadReader};
 /// The types of the optional table map fields that list the primary key's columns, without and with prefix lengths.
 const PRIMARY_KEY: u8 = 8;
 const PRIMARY_KEY_WITH_PREFIXES: u8 = 9;
+/// The type of the field with the columns' names, which only `binlog_row_metadata = FULL` logs.
+const COLUMN_NAMES: u8 = 4;
 /// A row event's flags and extra data: end of statement, no foreign key checks, and no extra data.
 const ROWS_HEADER: [u8; 4] = [3, 0, 2, 0];
 
@@ -35,15 +37,25 @@ fn is_set(bits: &[u8], at: usize) -> bool {
     bits[at / 8] & 1 << (at % 8) != 0
 }
 
+/// What a table map says about the table's primary key.
+#[derive(Debug)]
+pub enum PrimaryKey {
+    Listed(KeyedTable),
+    Absent,
+    /// The table may have one, but `binlog_row_metadata` was MINIMAL.
+    NotLogged,
+}
+
 impl KeyedTable {
-    /// Parses a table map. Returns `None` if it lists no primary key.
-    pub fn parse(event: &[u8], has_checksum: bool) -> Result<Option<Self>, Malformed> {
+    /// Parses a table map.
+    pub fn parse(event: &[u8], has_checksum: bool) -> Result<PrimaryKey, Malformed> {
         let mut reader = body(event, has_checksum)?;
         let (body, map) = (reader.rest().to_vec(), TableMap::read(&mut reader)?);
         reader.take(map.sizes.len().div_ceil(8))?;
-        let mut key = Vec::new();
+        let (mut key, mut has_names) = (Vec::new(), false);
         while !reader.is_empty() {
             let (kind, mut field) = (reader.u8()?, PayloadReader::new(reader.lenenc_bytes()?));
+            has_names |= kind == COLUMN_NAMES;
             while matches!(kind, PRIMARY_KEY | PRIMARY_KEY_WITH_PREFIXES) && !field.is_empty() {
                 key.push(field.lenenc()? as usize);
                 if kind == PRIMARY_KEY_WITH_PREFIXES {
@@ -51,7 +63,11 @@ impl KeyedTable {
                 }
             }
         }
-        Ok((!key.is_empty()).then_some(Self { map, key, body }))
+        Ok(match (key.is_empty(), has_names) {
+            (false, _) => PrimaryKey::Listed(Self { map, key, body }),
+            (true, true) => PrimaryKey::Absent,
+            (true, false) => PrimaryKey::NotLogged,
+        })
     }
 
     /// The number by which a row event refers to its table map.
