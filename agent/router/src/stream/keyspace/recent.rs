@@ -51,7 +51,7 @@ struct Version {
 pub enum RowLoss {
     /// The row that would have to be sent again is no longer in memory.
     Forgotten,
-    /// Another shard has just inserted rows, and the log does not say which columns are the key.
+    /// Another shard has just written rows, and the log does not say which columns are the key.
     KeyNotLogged,
 }
 
@@ -63,8 +63,8 @@ pub struct RecentRows {
     open: BTreeMap<Vec<u8>, Rc<Table>>,
     /// The shard and name of its tables whose keys are not logged, by table id.
     open_without_key: BTreeMap<Vec<u8>, (Name, Name)>,
-    /// The time of the last INSERT into such a table, by shard and name.
-    inserts_without_key: BTreeMap<(Name, Name), u64>,
+    /// The time of the last INSERT or UPDATE in such a table, by shard and name.
+    writes_without_key: BTreeMap<(Name, Name), u64>,
     time_us: u64,
     /// The sequence number that the next remembered row gets.
     pub next: u64,
@@ -82,7 +82,7 @@ impl RecentRows {
     pub fn begin(&mut self, time_us: u64) {
         self.open.clear();
         self.open_without_key.clear();
-        self.inserts_without_key
+        self.writes_without_key
             .retain(|_, it| it.saturating_add(WINDOW_US) >= time_us);
         self.time_us = time_us;
         self.trim();
@@ -159,21 +159,22 @@ impl RecentRows {
         Ok(events)
     }
 
-    /// Fails for a DELETE that may belong to another shard's INSERT, if either was logged without its key.
+    /// Fails if a change may free a key that another shard has just taken, and either was logged without its key. An
+    /// UPDATE can do both.
     fn check_key_is_logged(&mut self, event: &[u8]) -> Result<(), RowLoss> {
         let id = KeyedTable::id_in(event);
         let without_key = self.open_without_key.get(id);
-        if let Some(names) = without_key.filter(|_| is_insert(event)) {
-            self.inserts_without_key.insert(names.clone(), self.time_us);
+        if let Some(names) = without_key.filter(|_| !is_delete(event)) {
+            self.writes_without_key.insert(names.clone(), self.time_us);
         }
         let names = without_key
             .cloned()
             .or_else(|| Some(self.open.get(id)?.names()));
-        let Some((shard, name)) = names.filter(|_| is_delete(event)) else {
+        let Some((shard, name)) = names.filter(|_| !is_insert(event)) else {
             return Ok(());
         };
         let is_other = |it: &(Name, Name)| it.0 != shard && it.1 == name;
-        if self.inserts_without_key.keys().any(is_other)
+        if self.writes_without_key.keys().any(is_other)
             || without_key.is_some() && self.tables.keys().any(is_other)
         {
             return Err(RowLoss::KeyNotLogged);
@@ -403,6 +404,20 @@ mod tests {
             assert_eq!(found, is_error.then_some(RowLoss::KeyNotLogged), "{case}");
             recent.begin(WINDOW_US + 1);
             assert!(take(recent, "s$a", DELETE, &[(2, "old")]).is_ok(), "{case}");
+        }
+    }
+
+    #[test]
+    fn an_update_without_a_logged_key_may_take_or_free_one() {
+        let (one, two) = (&[(1, "a")][..], &[(2, "a"), (1, "a")][..]);
+        for (first, second) in [
+            ((UPDATE, two), (DELETE, one)),
+            ((INSERT, one), (UPDATE, two)),
+        ] {
+            let recent = &mut RecentRows::default();
+            take_with(recent, ("s$b", MINIMAL), first.0, first.1).unwrap();
+            let found = take_with(recent, ("s$a", MINIMAL), second.0, second.1);
+            assert_eq!(found, Err(RowLoss::KeyNotLogged));
         }
     }
 

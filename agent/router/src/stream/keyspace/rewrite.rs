@@ -26,7 +26,7 @@ const CONTROL_WORDS: [&[u8]; 4] = [b"BEGIN", b"COMMIT", b"ROLLBACK", b"SAVEPOINT
 const SAVEPOINT_WORDS: [&[u8]; 2] = [b"SAVEPOINT ", b"ROLLBACK TO "];
 const FORGOTTEN: &str = "deletes rows that have moved to another shard, and the router cannot send them again. Start from \
     a new copy of the data, change sharding keys in smaller transactions, and leave binlog_row_value_options empty";
-const KEY_NOT_LOGGED: &str = "deletes rows that may have moved to another shard, and with binlog_row_metadata = MINIMAL \
+const KEY_NOT_LOGGED: &str = "changes rows whose keys may have moved to another shard, and with binlog_row_metadata = MINIMAL \
     the router cannot tell. Set that to FULL on each mysqld, and ten minutes later start from a new copy of the data";
 
 #[must_use]
