@@ -13,6 +13,7 @@ pub mod hashes;
 pub mod identity;
 pub mod key;
 pub mod layout;
+pub mod local_time;
 pub mod logged;
 pub mod places;
 pub mod programs;

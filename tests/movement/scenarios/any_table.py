@@ -159,3 +159,15 @@ def several_workers_copy_through_kills_and_moving_unique_values(stage: Stage) ->
         workflow.switch_and_complete()
     family.twin_session.run("ALTER TABLE t MODIFY n BIGINT")
     family.check()
+
+
+@scenario(259)
+def a_copy_sets_the_next_id_that_the_statement_asks_for(stage: Stage) -> None:
+    name = stage.keyspace()
+    session = stage.application(name)
+    session.run("CREATE TABLE t (id INT AUTO_INCREMENT PRIMARY KEY, n INT) AUTO_INCREMENT = 9000", "INSERT INTO t VALUES (1, 1)")
+    for clauses, wanted in (("AUTO_INCREMENT = 5, MODIFY n BIGINT", 5), ("MODIFY n INT, AUTO_INCREMENT = 1", 6)):
+        workflow = stage.alter(name, "t", clauses)
+        workflow.wait("ready")
+        workflow.switch_and_complete()
+        equal(session.insert("INSERT INTO t (n) VALUES (2)"), wanted, f"the id after {clauses}")

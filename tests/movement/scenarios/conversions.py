@@ -39,6 +39,9 @@ ROUND_TRIPS = (
     ("DATE", "'0000-00-00'", "INT"),
     ("YEAR", "0", "VARCHAR(4)"),
     ("INT", "7", "JSON"),
+    ("VARCHAR(2) CHARSET utf8mb4", "'😀😀'", "VARBINARY(8)"),
+    ("VARCHAR(2) CHARSET utf16", "'ab'", "BLOB"),
+    ("CHAR(2) CHARSET utf16", "'a†'", "VARBINARY(8)"),
 )
 MODE = "SET sql_mode = 'STRICT_ALL_TABLES'"
 

@@ -6,10 +6,10 @@ import subprocess
 
 from ..cluster import MAIN, SECOND
 from ..copies import back_up
-from ..expect import PATIENCE_SECONDS, Cases, contains, equal
+from ..expect import PATIENCE_SECONDS, Cases, Failure, contains, equal, fails
 from ..stage import Stage, scenario, vschema_of
 from .moves import COPY
-from .over_shards import alter_online
+from .over_shards import ONLINE, alter_online
 from .restores import now, restored
 
 ZONE = "+05:30"
@@ -101,4 +101,98 @@ def checks_and_generated_columns_are_computed_in_the_zone_of_the_alter(stage: St
         move = stage.move(name, SECOND, COPY)
         move.wait("ready")
         move.switch_and_complete()
+    cases.finish()
+
+
+def change(stage: Stage, name: str, table: str, clauses: str) -> None:
+    workflow = stage.alter(name, table, clauses)
+    workflow.wait("ready")
+    workflow.switch_and_complete()
+
+
+@scenario(256, own_cluster=(2, 2), my_cnf=(f"default_time_zone={ZONE}",))
+def a_string_with_an_offset_is_read_in_the_zone_of_the_alter(stage: Stage) -> None:
+    name, cases = stage.keyspace(), Cases()
+    session, instant, local = stage.application(name), "2020-01-01T01:00:00+02:00", "'2020-01-01 04:30'"
+    for number, (clauses, value) in enumerate(
+        (
+            ("MODIFY at DATETIME", "at"),
+            ("ADD due DATETIME AS (CAST(at AS DATETIME)) STORED", "due"),
+            ("ADD due DATETIME AS (at) STORED", "due"),
+            ("ADD KEY ((CAST(at AS DATETIME)))", "CAST(at AS DATETIME)"),
+            ("ADD CHECK (CAST(at AS DATETIME) > '2020-01-01')", "CAST(at AS DATETIME)"),
+        )
+    ):
+        with cases.case(clauses):
+            session.run(f"CREATE TABLE t{number} (id INT PRIMARY KEY, at VARCHAR(40))", f"INSERT INTO t{number} VALUES (1, '{instant}')")
+            change(stage, name, f"t{number}", clauses)
+            for alias, server in stage.cluster.servers(MAIN):
+                equal(server.value(f"SELECT COUNT(*) FROM {name}.t{number} WHERE {value} = {local}"), 1, f"the rows found on {alias}")
+        session.run(f"DROP TABLE t{number}")
+    session.run("CREATE TABLE t (id INT PRIMARY KEY, n INT, j JSON, due DATETIME AS (CAST(j->>'$.at' AS DATETIME)), KEY (due))")
+    session.run(f"INSERT INTO t (id, j) VALUES (1, JSON_OBJECT('at', '{instant}'))")
+
+    def check(what: str) -> None:
+        with cases.case(what):
+            equal(session.value(f"SELECT COUNT(*) FROM t WHERE due = {local}"), 1, "the rows found by the index")
+
+    change(stage, name, "t", "MODIFY n BIGINT")
+    check("another column's change")
+    move = stage.move(name, SECOND, COPY)
+    move.wait("ready")
+    move.switch_and_complete()
+    check("a move")
+    workflow = stage.shard(name, vschema_of(t=("id", "xxhash")))
+    workflow.replica_sets = (SECOND,)
+    workflow.wait("ready")
+    workflow.switch_and_complete()
+    check("a sharding")
+    cases.finish()
+
+
+@scenario(257, own_cluster=(2, 2), my_cnf=(f"default_time_zone={ZONE}",))
+def a_new_index_changes_no_generated_column(stage: Stage) -> None:
+    name, cases = stage.keyspace(), Cases()
+    session = stage.application(name)
+    for table, kind in (("t", "STORED, CHECK (at > '2020-01-01')"), ("u", "VIRTUAL, KEY (hour)")):
+        session.run(f"CREATE TABLE {table} (id INT PRIMARY KEY, n INT, at TIMESTAMP NULL, hour INT AS (HOUR(at)) {kind})")
+        session.run(f"INSERT INTO {table} (id, at) VALUES (1, '2020-01-01 01:00')")
+    with cases.case("a stored column"):
+        session.run("SET time_zone = '+09:00'", "INSERT INTO t (id, at) VALUES (2, '2020-01-01 09:00')", ONLINE)
+        workflow = stage.alter(name, "t", "ADD KEY (n)")
+        contains(workflow.wait("stopped", "ready")["error"] or "", "time_zone")
+        workflow.finish("cancel")
+    with cases.case("an index on a virtual column"), fails("LOCK=NONE"):
+        session.run("ALTER TABLE u ADD KEY (n)")
+    stage.end_workflows()
+    with cases.case("a move whose rows meet their check only in the server's zone"):
+        move = stage.move(name, SECOND, COPY)
+        contains(move.wait("stopped", "ready")["error"] or "", "depend on the time zone")
+    cases.finish()
+
+
+@scenario(258)
+def a_default_in_the_hour_that_repeats_does_not_shift(stage: Stage) -> None:
+    cases = Cases()
+    starts = {
+        "a change": lambda name: stage.alter(name, "t", "ENGINE = InnoDB"),
+        "a change of its parent": lambda name: stage.alter(name, "parent", "ENGINE = InnoDB"),
+        "a sharding": lambda name: stage.shard(name, vschema_of(parent=("id", "xxhash"), t=("parent", "xxhash"))),
+        "a move": lambda name: stage.move(name, SECOND, COPY),
+    }
+    for what, start in starts.items():
+        name = stage.keyspace()
+        stage.application(name).run(
+            "SET time_zone = '+00:00'",
+            "CREATE TABLE parent (id INT PRIMARY KEY)",
+            "CREATE TABLE t (id INT AUTO_INCREMENT PRIMARY KEY, parent INT, at TIMESTAMP NOT NULL DEFAULT '2025-10-26 00:30:00', "
+            "again TIMESTAMP NOT NULL DEFAULT '2025-10-26 01:30:00', FOREIGN KEY (parent) REFERENCES parent (id))",
+        )
+        with cases.case(what):
+            try:
+                error = start(name).wait("stopped", "ready")["error"] or ""
+            except Failure as refusal:
+                error = str(refusal)
+            contains(error, "the hour that repeats")
+        stage.end_workflows()
     cases.finish()

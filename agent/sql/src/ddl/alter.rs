@@ -31,6 +31,8 @@ pub struct TableChange {
     pub is_brief: bool,
     /// The statement has LOCK=NONE, so MySQL lets writes go on, or refuses it.
     pub allows_writes: bool,
+    /// The statement has the table option AUTO_INCREMENT.
+    pub sets_next_id: bool,
     /// The names, in lower case, that the statement gives to new foreign keys.
     pub named_keys: Vec<String>,
     /// The schemas that new foreign keys name for their parents, each with its place in `clauses`, up to the table.
@@ -83,6 +85,7 @@ impl TableChange {
         let (all, start) = (statement.words(), statement.body().span().start);
         let mut clauses = statement.clauses.iter();
         self.is_brief = clauses.all(|it| is_brief(&it.action, all.within(it.span)));
+        self.sets_next_id = statement.options().any(|it| it.name == "AUTO_INCREMENT");
         for clause in &statement.clauses {
             let words = all.within(clause.span);
             let chosen = words.value_after(0).map(|it| it.lowercase());

@@ -5,6 +5,7 @@ use vt_sql::{LexOptions, ddl::DdlStatement};
 
 use super::session::{Session, number};
 use crate::error::{Error, Result};
+use crate::plan::local_time::{is_time, timestamp_defaults};
 use crate::plan::table::{Index, Name, Table, joined, literal, quoted};
 use crate::plan::{
     flow::Flow,
@@ -114,8 +115,17 @@ impl Session {
             "SELECT check_clause FROM information_schema.table_constraints JOIN information_schema.check_constraints \
              USING (constraint_schema, constraint_name) WHERE {filter} AND constraint_type = 'CHECK' AND enforced = 'YES'"
         );
+        let mut time_expressions = Vec::new();
+        for column in columns.iter().filter(|it| it.is_generated && is_time(it)) {
+            let sql = format!(
+                "SELECT generation_expression FROM information_schema.columns WHERE {filter} AND column_name = {}",
+                literal(&column.name)
+            );
+            time_expressions.extend(self.column(&sql).await?);
+        }
         Ok(Table {
             expressions: self.column(&sql).await?,
+            time_expressions,
             checks: self.column(&checks).await?,
             name: name.table.clone(),
             columns,
@@ -190,6 +200,24 @@ impl Session {
         Ok(definition)
     }
 
+    /// Fails if DDL would move a TIMESTAMP's default by an hour. MySQL converts it to the server's time zone and back.
+    pub async fn check_time_defaults(&mut self, name: &Name) -> Result<()> {
+        for (column, time) in timestamp_defaults(&self.definition(name).await?) {
+            let (time, own, server) = (literal(time), "@@time_zone", "@@GLOBAL.time_zone");
+            let sql = format!(
+                "SELECT CONVERT_TZ(CONVERT_TZ({time}, {own}, {server}), {server}, {own}) <> {time}"
+            );
+            if self.number(&sql).await? > 0 {
+                return Err(Error::Stop(format!(
+                    "the default of {}.{column} lies in the hour that repeats when daylight saving time ends, and a copy \
+                     would shift it; first choose another, with ALTER COLUMN ... SET DEFAULT ..., ALGORITHM=INSTANT",
+                    name.table
+                )));
+            }
+        }
+        Ok(())
+    }
+
     /// The table's CHECK and FOREIGN KEY clauses.
     pub async fn constraints(&mut self, name: &Name) -> Result<Vec<String>> {
         let definition = self.definition(name).await?;
@@ -238,6 +266,7 @@ impl Session {
         source: &Name,
         constraints: &[String],
     ) -> Result<()> {
+        self.check_time_defaults(source).await?;
         // Use LIKE, because SHOW CREATE TABLE would lose four-byte characters in defaults and ENUM members.
         self.ddl(id, &format!("CREATE TABLE {target} LIKE {source}"))
             .await?;

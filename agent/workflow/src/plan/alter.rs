@@ -5,7 +5,8 @@ use vt_sql::ddl::TableChange;
 
 use super::flow::{Flow, implicit_default, needs_value};
 use super::identity;
-use super::table::{Table, may_name, type_name};
+use super::local_time::{is_time, parses_times};
+use super::table::{Table, charset, may_name, type_name};
 
 /// The copy from the old table to the new one, and back.
 #[derive(Debug)]
@@ -54,6 +55,10 @@ pub fn plan(
     if converts_times(&forward, new) {
         (forward.needs_local_time, back.needs_local_time) = (true, true);
     }
+    forward.sets_next_id = change.sets_next_id;
+    forward.recomputes_local_index = old.computes_local_times()
+        && old.has_computed_index()
+        && keeps_generated(&forward, old, new);
     forward.generated = unaffected_generated(&forward, old, new);
     let may_change = |name: &&String| {
         old.column(name).is_some_and(|it| it.is_generated)
@@ -83,11 +88,30 @@ fn unaffected_generated(flow: &Flow, old: &Table, new: &Table) -> Vec<(Column, C
             .iter()
             .any(|(from, to)| from == column && to == column)
     };
-    let is_unaffected = (&before, &old.expressions) == (&after, &new.expressions)
-        && !new.computes_local_times()
-        && new.columns.iter().filter(is_read).all(is_kept);
-    let pairs = after.into_iter().map(|it| (it.clone(), it.clone()));
+    let is_unchanged = if new.computes_local_times() {
+        keeps_generated(flow, old, new)
+    } else {
+        (&before, &old.expressions) == (&after, &new.expressions)
+    };
+    let is_unaffected = is_unchanged && new.columns.iter().filter(is_read).all(is_kept);
+    let pairs = before.into_iter().map(|it| (it.clone(), it.clone()));
     pairs.filter(|_| is_unaffected).collect()
+}
+
+/// Whether MySQL may make the change in place, and so without computing the old table's generated columns again.
+fn keeps_generated(flow: &Flow, old: &Table, new: &Table) -> bool {
+    let is_virtual = |it: &Column| new.virtual_columns.contains(&it.name.to_lowercase());
+    let [mut before, mut after] =
+        [old, new].map(|it| it.columns.iter().filter(|it| it.is_generated));
+    let mut copied = flow.copied().iter();
+    copied.all(|(from, to)| (type_name(from), charset(from)) == (type_name(to), charset(to)))
+        && before.all(|it| new.columns.contains(it))
+        && after.all(|it| old.columns.contains(it) || is_virtual(it))
+        && old
+            .expressions
+            .iter()
+            .all(|it| new.expressions.contains(it))
+        && new.checks.iter().all(|it| old.checks.contains(it))
 }
 
 fn converts_times(flow: &Flow, target: &Table) -> bool {
@@ -100,11 +124,13 @@ fn converts_times(flow: &Flow, target: &Table) -> bool {
         if is_timestamp(column) {
             !clocks[..2].iter().any(|it| expression.starts_with(it))
         } else {
-            clocks.iter().any(|it| expression.contains(it)) || target.reads_local_time(&expression)
+            clocks.iter().any(|it| expression.contains(it))
+                || target.reads_local_time(&expression)
+                || is_time(column) && target.may_be_text(&expression)
         }
     };
     let mut copied = flow.copied().iter();
-    copied.any(|(old, new)| is_timestamp(old) != is_timestamp(new))
+    copied.any(|(old, new)| is_timestamp(old) != is_timestamp(new) || parses_times(old, new))
         || flow.extra().iter().any(has_local_default)
 }
 
@@ -172,11 +198,16 @@ mod tests {
     }
 
     #[test]
-    fn converting_timestamp_to_datetime_needs_the_local_time_zone() {
+    fn converting_a_timestamp_or_a_string_to_a_local_time_needs_the_local_time_zone() {
         let with = |definition: &str| table(&["id int", &format!("at {definition}")], &["id"]);
-        for (new, needs) in [("timestamp(6)", false), ("datetime", true)] {
-            let found = planned("MODIFY at X", &with("timestamp"), &with(new)).unwrap();
-            assert_eq!(found.forward.needs_local_time, needs);
+        for (old, new, needs) in [
+            ("timestamp", "timestamp(6)", false),
+            ("timestamp", "datetime", true),
+            ("varchar(40)", "date", true),
+            ("datetime", "date", false),
+        ] {
+            let found = planned("MODIFY at X", &with(old), &with(new)).unwrap();
+            assert_eq!(found.forward.needs_local_time, needs, "{old} to {new}");
         }
     }
 
@@ -260,7 +291,16 @@ mod tests {
                 "double",
                 &format!("a <=> {}", as_float("ROUND(a, 2)")),
             ),
-            ("varchar(2)", "varchar(9)", "IFNULL(CHAR_LENGTH(a), 0) <= 2"),
+            (
+                "varchar(2) utf8mb4_bin",
+                "varchar(9) utf8mb4_bin",
+                "IFNULL(CHAR_LENGTH(a), 0) <= 2",
+            ),
+            (
+                "varchar(2) utf8mb4_bin",
+                "varbinary(9)",
+                "IFNULL(CHAR_LENGTH(CONVERT(a USING utf8mb4)), 0) <= 2",
+            ),
             ("time(1)", "time(3)", "a <=> CAST(a AS TIME(1))"),
         ] {
             let Alteration { forward, back } =

@@ -3,7 +3,7 @@
 
 use vt_planner::sharding::{Column, ColumnKind};
 
-use super::table::{has_same_type, is_integer, quoted};
+use super::table::{charset, has_same_type, is_integer, quoted};
 
 /// The `at`-th number, counted from 1, in a column type such as `decimal(10,2)`.
 fn size(column: &Column, at: usize) -> Option<u32> {
@@ -23,14 +23,23 @@ pub fn unrounded(from: &Column, to: &Column) -> Option<String> {
     }
     if to.kind.is_string() {
         let length = size(to, 1).filter(|_| from.kind.is_string())?;
+        // CHAR_LENGTH counts the bytes of a binary string, and a character has up to four.
+        let (text, too_long) = if charset(from) == "binary" {
+            (
+                format!("CONVERT({value} USING {})", charset(to)),
+                4 * (length + 1),
+            )
+        } else {
+            (value.clone(), length + 1)
+        };
         let fits = match to.kind {
             ColumnKind::FixedText => {
-                format!("CHAR_LENGTH({value}) <=> CHAR_LENGTH(RTRIM({value}))")
+                format!("CHAR_LENGTH({text}) <=> CHAR_LENGTH(RTRIM({text}))")
             }
-            ColumnKind::Text => format!("IFNULL(CHAR_LENGTH({value}), 0) <= {length}"),
+            ColumnKind::Text => format!("IFNULL(CHAR_LENGTH({text}), 0) <= {length}"),
             _ => return None,
         };
-        return Some(format!("IF({fits}, {value}, REPEAT('x', {}))", length + 1));
+        return Some(format!("IF({fits}, {value}, REPEAT('x', {too_long}))"));
     }
     let exact = match to.kind {
         _ if !from.kind.is_string() => value.clone(),

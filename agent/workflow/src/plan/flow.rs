@@ -20,6 +20,10 @@ pub struct Flow {
     /// The copy converts or computes values, so it runs in the environment's time zone as ALTER TABLE would. Otherwise it runs
     /// in UTC, in which no hour repeats.
     pub needs_local_time: bool,
+    /// The copy fills an index whose entries depend on the time zone, and which MySQL's own ALTER TABLE would keep.
+    pub recomputes_local_index: bool,
+    /// The statement sets AUTO_INCREMENT, so the target does not get the source's counter.
+    pub sets_next_id: bool,
     /// The target has a default, a generated column or an index whose expression is new.
     pub adds_expressions: bool,
     /// Applications have used the target, so its extra columns keep their values when a row is copied again. If false,
@@ -184,6 +188,8 @@ impl Flow {
         let is_extra = |it: &&Column| !it.is_generated && copied.iter().all(|pair| pair.1 != **it);
         Self {
             is_exact: false,
+            recomputes_local_index: false,
+            sets_next_id: false,
             adds_expressions: false,
             keeps_extra: true,
             keeps_columns: source.columns == target.columns,

@@ -6,6 +6,7 @@ use vt_wire::binlog::statement::StatementSettings;
 
 use super::flow::Flow;
 use super::hashes::{adds_today, comparable};
+use super::local_time::{dates, has_offset, parses_times};
 use super::table::type_name;
 
 /// The functions, as MySQL shows them in a default, whose results do not follow from the row.
@@ -19,15 +20,6 @@ const NOT_SENT: [&str; 3] = [
 ];
 
 const UTF8MB4: u16 = 255;
-
-/// The strings in a statement that begin like a date, other than the zero date.
-fn dates(statement: &str) -> impl Iterator<Item = &str> {
-    let is_date = |it: &&str| {
-        let (year, rest) = it.split_once('-').unwrap_or_default();
-        year.parse::<u16>().is_ok_and(|it| it > 0) && rest.contains('-')
-    };
-    statement.split(['\'', '"']).filter(is_date)
-}
 
 fn is_timestamp(column: &Column) -> bool {
     type_name(column) == "timestamp"
@@ -81,7 +73,8 @@ impl Flow {
                 || is_zone_unknown && self.needs_local_time && !expression.is_empty()
         };
         let converted = self.copied().iter().find(|(from, to)| {
-            adds_today(from, to) || is_zone_unknown && is_timestamp(from) != is_timestamp(to)
+            let is_local = is_timestamp(from) != is_timestamp(to) || parses_times(from, to);
+            adds_today(from, to) || is_zone_unknown && is_local
         });
         if let Some(column) = self
             .extra()
@@ -97,7 +90,6 @@ impl Flow {
         let mut targets = self.copied().iter().map(|it| &it.1).chain(self.extra());
         let has_local_default = targets
             .any(|it| is_timestamp(it) && it.default.is_some() && it.default_expression.is_none());
-        let has_offset = |date: &str| date.contains('+') || date.matches('-').count() > 2;
         if let Some(date) =
             dates(statement).find(|it| is_zone_unknown && (has_local_default || has_offset(it)))
         {

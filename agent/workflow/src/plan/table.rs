@@ -69,6 +69,8 @@ pub struct Table {
     pub indexes: Vec<Index>,
     /// The expressions of generated columns and functional indexes, as the server shows them.
     pub expressions: Vec<String>,
+    /// Those of them whose columns are dates or times.
+    pub time_expressions: Vec<String>,
     /// The conditions of its CHECK constraints.
     pub checks: Vec<String>,
     /// The lower-case names of the generated columns that are not stored.
@@ -76,27 +78,6 @@ pub struct Table {
 }
 
 impl Table {
-    /// Whether the value of one of its expressions or checks may depend on the session's time zone.
-    pub fn computes_local_times(&self) -> bool {
-        let mut columns = self.columns.iter();
-        let mut expressions = self.expressions.iter().chain(&self.checks);
-        columns.any(|it| it.is_generated && type_name(it) == "timestamp")
-            || expressions.any(|it| self.reads_local_time(it))
-    }
-
-    /// Whether an expression over its columns converts between instants and local times.
-    pub fn reads_local_time(&self, expression: &str) -> bool {
-        let mut timestamps = self
-            .columns
-            .iter()
-            .filter(|it| type_name(it) == "timestamp");
-        let plain = expression.to_lowercase().replace("unix_timestamp()", "");
-        timestamps.any(|it| may_name(expression, &it.name))
-            || ["from_unixtime(", "unix_timestamp("]
-                .iter()
-                .any(|it| plain.contains(it))
-    }
-
     pub fn position(&self, name: &str) -> Option<usize> {
         let name = name.to_lowercase();
         let mut names = self.columns.iter().map(|it| it.name.to_lowercase());

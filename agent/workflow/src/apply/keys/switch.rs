@@ -179,7 +179,7 @@ impl Copier {
     async fn carry_counters(&mut self, counters: Option<&Name>) -> Result<()> {
         let mut raises = Vec::new();
         for flow in &self.plan.flows {
-            if !flow.copied().iter().any(|(_, target)| target.is_numbered) {
+            if flow.sets_next_id || !flow.copied().iter().any(|(_, target)| target.is_numbered) {
                 continue;
             }
             let next = self.session.next_id(&flow.sources).await?;

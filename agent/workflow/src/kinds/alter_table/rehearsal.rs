@@ -165,6 +165,11 @@ impl Rehearsal<'_> {
                 )));
             }
         }
+        for table in ties.children() {
+            session
+                .check_time_defaults(&Name::new(self.copies.home, &table))
+                .await?;
+        }
         for table in ties.tables.iter().filter(|_| ties.matter()) {
             let [old, new] = [self.copies.home, self.copies.schema].map(|it| Name::new(it, table));
             let sides = [&session.table(&old).await?, &session.table(&new).await?];
@@ -188,6 +193,21 @@ impl Rehearsal<'_> {
             .map_or(Ok(()), |it| Err(Error::Stop(it)))?;
         if let Some(problem) = flow.replica_problem(&self.record.statement) {
             self.checked.replica_problem = problem;
+        }
+        let zone = flow.environment.settings.value("time_zone");
+        if flow.recomputes_local_index
+            && session
+                .number(&format!("SELECT {zone} <> @@GLOBAL.time_zone"))
+                .await?
+                > 0
+        {
+            return Err(Error::Stop(format!(
+                "a copy would compute the indexes of table {} again in the session's time zone {zone}; add LOCK=NONE to the statement",
+                flow.table
+            )));
+        }
+        if flow.sets_next_id && self.copies.home.contains('$') {
+            return Err(Error::Stop("a copy cannot set the AUTO_INCREMENT of a sharded table; do that in a statement of its own".to_owned()));
         }
         if let Some(column) = flow.new_numbers() {
             self.needs_copy = true;

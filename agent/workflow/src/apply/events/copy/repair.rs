@@ -16,6 +16,7 @@ use crate::error::{Error, Result};
 use crate::frame::compare::{Cursor, Range, Reading};
 use crate::frame::session::short_lists;
 
+const CHECK_VIOLATED: u16 = 3819;
 const DELETED_ROWS_MAX: u64 = 1_000;
 /// If the copy has more rows in a range, the source has lost most of them. Their keys are then not worth the memory.
 const RANGE_ROWS_MAX: u64 = 50_000;
@@ -149,9 +150,12 @@ impl ShardCopier<'_> {
         let all = table.all_columns(&mut self.reader.connection).await?;
         for zone in [IN_SERVER_ZONE, IN_UTC] {
             self.set_zone(zone).await?;
-            if !self.copy_again(pair, "TRUE").await? {
-                return Ok(false);
-            }
+            match self.copy_again(pair, "TRUE").await {
+                // The rows met their CHECK in the server's zone, so the user must hear about the zones instead.
+                Err(error) if zone == IN_UTC && error.code() == Some(CHECK_VIOLATED) => break,
+                Ok(false) => return Ok(false),
+                other => other?,
+            };
             self.set_zone(IN_UTC).await?;
             if self.are_equal(table, copy, &all).await? {
                 return Ok(true);

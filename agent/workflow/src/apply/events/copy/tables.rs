@@ -79,6 +79,11 @@ impl ShardCopier<'_> {
             );
             own.run_ddl(&[[head.as_bytes(), &definition].concat()])
                 .await?;
+            // Only such a table is altered afterwards, to set its counter.
+            if String::from_utf8_lossy(&definition).contains(" AUTO_INCREMENT") {
+                own.check_time_defaults(&Name::new(schema, &table.name))
+                    .await?;
+            }
         }
         Ok(())
     }
