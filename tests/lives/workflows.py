@@ -170,12 +170,26 @@ class AlterOperator(Operator):
         wanted, found = self.alter_twin(self.step.alter.clauses), self.answer.message
         expect(bool(found) == bool(wanted), f"{self.head}{self.step.alter.clauses}: expected {wanted or 'OK'}, found {found or 'OK'}")
 
+    def is_one_way(self) -> bool:
+        """Whether the change rounds a value so that MySQL cannot convert it back, as from 99.99 to 100.0."""
+        alter = self.step.alter
+        columns = next(it.columns for it in self.world.life.tables if it.name == alter.table)
+        column = next((it for it in columns if alter.clauses.startswith(f"MODIFY {quoted(it.name)} ")), None)
+        if not column:
+            return False
+        with self.world.direct(self.client) as session:
+            session.run("SET sql_mode = 'STRICT_ALL_TABLES'", f"CREATE TEMPORARY TABLE probe SELECT {quoted(column.name)} FROM {quoted(alter.table)}")
+            session.run(f"ALTER TABLE probe {alter.clauses}")
+            return bool(ask(session, f"ALTER TABLE probe MODIFY {quoted(column.name)} {column.type} NULL").error)
+
     def explain(self, command: str, error: str) -> None:
         assert self.workflow
         alter = self.step.alter
         expect(not alter.undo or alter.adds_key, f"the workflow has stopped: {error}")
         if self.workflow.show()["switched"]:
-            raise Failure(f"the way back has stopped: {error}")
+            expect("cannot be copied" in error and self.is_one_way(), f"the way back has stopped: {error}")
+            self.world.outcome.done["ways back that MySQL refuses too"] += 1
+            return
         # The row that it names may have changed since.
         self.command("resume")
         if command == "switch":
