@@ -8,11 +8,13 @@ from movement.expect import Failure, equal, expect, until
 from movement.names import quoted
 from movement.workflow import Workflow
 
+from .draw.schema import family
 from .life import GROUP, Client, Step
 from .world import NOT_SUPPORTED, Refusal, World
 from .writers import Answer, ask
 
 POSTPONED = ("--postpone", "--no-wait")
+DATES = ("date", "datetime", "timestamp")
 ZERO_DATE_MODES = "NO_ZERO_DATE|NO_ZERO_IN_DATE|TRADITIONAL"
 
 
@@ -171,15 +173,20 @@ class AlterOperator(Operator):
         expect(bool(found) == bool(wanted), f"{self.head}{self.step.alter.clauses}: expected {wanted or 'OK'}, found {found or 'OK'}")
 
     def is_one_way(self) -> bool:
-        """Whether the change rounds a value so that MySQL cannot convert it back, as from 99.99 to 100.0."""
+        """Whether MySQL cannot convert the values back: 99.99 may have become 100.0, or the sql_mode may refuse zero dates."""
         alter = self.step.alter
         columns = next(it.columns for it in self.world.life.tables if it.name == alter.table)
         column = next((it for it in columns if alter.clauses.startswith(f"MODIFY {quoted(it.name)} ")), None)
         if not column:
             return False
+        # An expression keeps the column's default out of the probe.
+        dates = [quoted(it.name) for it in self.world.fields[alter.table] if it.kind in DATES and it.name != column.name]
+        values = ", ".join([quoted(column.name), *(f"COALESCE({it}) AS {it}" for it in dates)])
         with self.world.direct(self.client) as session:
-            session.run("SET sql_mode = 'STRICT_ALL_TABLES'", f"CREATE TEMPORARY TABLE probe SELECT {quoted(column.name)} FROM {quoted(alter.table)}")
-            session.run(f"ALTER TABLE probe {alter.clauses}")
+            session.run("SET @own = @@sql_mode, sql_mode = 'STRICT_ALL_TABLES,ALLOW_INVALID_DATES'")
+            session.run(f"CREATE TEMPORARY TABLE probe SELECT {values} FROM {quoted(alter.table)}", f"ALTER TABLE probe {alter.clauses}")
+            if family(column).lower() in DATES:
+                session.run("SET sql_mode = CONCAT('STRICT_ALL_TABLES,', @own)")
             return bool(ask(session, f"ALTER TABLE probe MODIFY {quoted(column.name)} {column.type} NULL").error)
 
     def explain(self, command: str, error: str) -> None:
