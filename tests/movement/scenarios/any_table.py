@@ -8,7 +8,7 @@ from ..cluster import kill
 from ..expect import Cases, contains, equal, expect, fails, until
 from ..family import Family, values
 from ..holds import start_paused, table_in_use
-from ..stage import Stage, scenario
+from ..stage import Stage, scenario, vschema_of
 from ..twins import Twins
 from .foreign_keys import NUMBERS, SEED
 
@@ -171,3 +171,8 @@ def a_copy_sets_the_next_id_that_the_statement_asks_for(stage: Stage) -> None:
         workflow.wait("ready")
         workflow.switch_and_complete()
         equal(session.insert("INSERT INTO t (n) VALUES (2)"), wanted, f"the id after {clauses}")
+    workflow = stage.shard(name, vschema_of(t=("id", "xxhash")))
+    workflow.wait("ready")
+    workflow.switch_and_complete()
+    with fails("a statement of its own"):
+        stage.alter(name, "t", "AUTO_INCREMENT = 9000, MODIFY n BIGINT")
