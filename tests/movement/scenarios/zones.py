@@ -5,12 +5,13 @@ import re
 import subprocess
 
 from ..cluster import MAIN, SECOND
-from ..copies import back_up
+from ..copies import back_up, catch_up, plain_replica
 from ..expect import PATIENCE_SECONDS, Cases, Failure, contains, equal, fails
 from ..stage import Stage, scenario, vschema_of
 from .moves import COPY
 from .over_shards import ONLINE, alter_online
 from .restores import now, restored
+from .streams import Consumer
 
 ZONE = "+05:30"
 TIMES = """made TIMESTAMP NOT NULL DEFAULT '2020-02-02 02:02:02', seen TIMESTAMP(3) NULL DEFAULT '2021-01-01 00:00:00.5' COMMENT 'x',
@@ -196,3 +197,31 @@ def a_default_in_the_hour_that_repeats_does_not_shift(stage: Stage) -> None:
             contains(error, "the hour that repeats")
         stage.end_workflows()
     cases.finish()
+
+
+@scenario(260, own_cluster=(2, 2))
+def a_replica_of_a_stream_keeps_times_in_the_hour_that_repeats(stage: Stage) -> None:
+    cluster, name = stage.cluster, stage.keyspace()
+    with plain_replica(cluster, name) as replica:
+        replica.run(f"CREATE DATABASE IF NOT EXISTS {name}")
+        stage.application(name).run(
+            "SET time_zone = '+00:00'",
+            "CREATE TABLE t (id INT PRIMARY KEY, n INT, at TIMESTAMP NULL)",
+            "INSERT INTO t VALUES (1, 1, '2025-10-26 00:30:00'), (2, 2, '2025-10-26 01:30:00')",
+        )
+        workflow = stage.alter(name, "t", "MODIFY n BIGINT")
+        for command in ("switch", "back", "switch"):
+            workflow.do(command)
+            catch_up(cluster, replica)
+            for server in (stage.admin(), replica):
+                found = server.rows(f"SELECT UNIX_TIMESTAMP(at) FROM {name}.t ORDER BY id")
+                equal([it[0] for it in found], [1761438600, 1761442200], f"the times after {command}")
+        workflow.finish("complete")
+    # The replica would stay in UTC, and compute this column in it.
+    stage.application(name).run("CREATE TABLE days (id INT PRIMARY KEY, made TIMESTAMP NULL, day DATE AS (DATE(made)) STORED)")
+    consumer, workflow = Consumer(stage, name, "*"), stage.alter(name, "t", "MODIFY n DECIMAL(30)")
+    for command in ("switch", "back"):
+        workflow.do(command)
+        contains(consumer.read(), "a workflow switched")
+        consumer = Consumer(stage, name, "*")
+    workflow.finish("cancel")

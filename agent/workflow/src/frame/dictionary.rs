@@ -1,6 +1,7 @@
 //! Reads definitions and sizes of tables from the server, and creates empty copies of them.
 
 use vt_planner::sharding::{COUNTER_TABLE, Column};
+use vt_proto::workflow::SCHEMA_PREFIX;
 use vt_sql::{LexOptions, ddl::DdlStatement};
 
 use super::session::{Session, number};
@@ -198,6 +199,25 @@ impl Session {
         let shown = self.texts(&format!("SHOW CREATE TABLE {name}")).await?;
         let [_, definition] = shown.into_iter().next().unwrap_or_default();
         Ok(definition)
+    }
+
+    /// Whether any table in use on the server has an expression that may depend on the time zone.
+    pub async fn computes_local_times(&mut self) -> Result<bool> {
+        let sql = "SELECT table_schema, table_name FROM information_schema.columns WHERE generation_expression <> '' \
+            UNION SELECT table_schema, table_name FROM information_schema.statistics WHERE expression IS NOT NULL \
+            UNION SELECT table_schema, table_name FROM information_schema.table_constraints WHERE constraint_type = 'CHECK'";
+        for [schema, table] in self.texts(sql).await? {
+            if schema.starts_with(SCHEMA_PREFIX) {
+                continue;
+            }
+            match self.table(&Name::new(&schema, &table)).await {
+                Ok(table) if table.computes_local_times() => return Ok(true),
+                // The table may have been dropped meanwhile.
+                Ok(_) | Err(Error::TableChanged(_)) => {}
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(false)
     }
 
     /// Fails if DDL would move a TIMESTAMP's default by an hour. MySQL converts it to the server's time zone and back.

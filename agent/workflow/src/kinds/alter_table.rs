@@ -72,6 +72,7 @@ impl CopyKind for AlterTable {
         let (old, new) = (job.places.old_schemas(side), job.places.new_schemas(side));
         let changes = self.changes(session).await?;
         let mut plan = plan_copies(session, &changes, [&old, &new], ties).await?;
+        note_local_times(session, &self.settings(), &mut plan).await?;
         if let (Side::New, [change], [back, ..]) = (side, &changes[..], &plan.opposite[..]) {
             plan.reverse_statement = reverse_statement(session, change, back, ties).await?;
         }
@@ -92,6 +93,7 @@ impl CopyKind for AlterTable {
             |it: &&Flow| it.replica_problem(&self.0.statement).is_none() && !it.has_own_values();
         let statement = match side {
             _ if !self.0.further_statements.is_empty() => None,
+            Side::New if flows.iter().any(|it| it.shifted_column("").is_some()) => None,
             Side::New => plan.reverse_statement.clone(),
             _ if !flows.iter().all(is_described) => None,
             _ => Some(parse(&self.0.statement)?.statement("")),
@@ -99,7 +101,7 @@ impl CopyKind for AlterTable {
         let Some((statement, flow)) = statement.zip(flows.first()) else {
             return Ok(Mark::Switch);
         };
-        let status = flow.statement_status(side == Side::New);
+        let status = flow.statement_status(&statement, side == Side::New);
         let homes = &job.places.old_homes;
         if !homes[0].contains('$') {
             let schema = homes[0].clone();
@@ -117,6 +119,23 @@ impl CopyKind for AlterTable {
             keeps_columns: flows.iter().all(|it| it.keeps_columns),
         })
     }
+}
+
+/// Sets [`Flow::server_computes_local_times`]. That reads the whole dictionary, so it is done only if it matters.
+async fn note_local_times(
+    session: &mut Session,
+    settings: &AlterSettings,
+    plan: &mut Plan,
+) -> Result<()> {
+    if plan.flows.iter().any(|it| it.kept_timestamp().is_some())
+        && session.environment(settings).await?.utc_offset.is_none()
+        && session.computes_local_times().await?
+    {
+        for flow in plan.flows.iter_mut().chain(&mut plan.opposite) {
+            flow.server_computes_local_times = true;
+        }
+    }
+    Ok(())
 }
 
 fn parse(statement: &str) -> Result<TableChange> {

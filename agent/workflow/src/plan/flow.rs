@@ -22,6 +22,9 @@ pub struct Flow {
     pub needs_local_time: bool,
     /// The copy fills an index whose entries depend on the time zone, and which MySQL's own ALTER TABLE would keep.
     pub recomputes_local_index: bool,
+    /// A table on the server has an expression that depends on the time zone. Replicas compute it in the last zone that
+    /// the binary log has named. Set only where [`Self::shifted_column`] needs it.
+    pub server_computes_local_times: bool,
     /// The statement sets AUTO_INCREMENT, so the target does not get the source's counter.
     pub sets_next_id: bool,
     /// The target has a default, a generated column or an index whose expression is new.
@@ -189,6 +192,7 @@ impl Flow {
         Self {
             is_exact: false,
             recomputes_local_index: false,
+            server_computes_local_times: false,
             sets_next_id: false,
             adds_expressions: false,
             keeps_extra: true,

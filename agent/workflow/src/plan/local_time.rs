@@ -42,6 +42,21 @@ pub fn dates(statement: &str) -> impl Iterator<Item = &str> {
     statement.split(['\'', '"']).filter(is_date)
 }
 
+/// The first default in a statement that may be a date in any of MySQL's notations, such as `20200101` or `'2020/1/1'`.
+pub fn date_default(statement: &str) -> Option<&str> {
+    const SHORTEST: &str = "200101";
+    let is_gap = |it: char| it.is_whitespace() || "'\",".contains(it);
+    let lower = statement.to_ascii_lowercase();
+    lower.match_indices("default").find_map(|(at, word)| {
+        let rest = statement[at + word.len()..].trim_start_matches(is_gap);
+        rest.split(is_gap).next().filter(|it| {
+            it.len() >= SHORTEST.len()
+                && it.starts_with(|it: char| it.is_ascii_digit())
+                && it.contains(|it| ('1'..='9').contains(&it))
+        })
+    })
+}
+
 pub fn has_offset(date: &str) -> bool {
     date.contains('+') || date.matches('-').count() > 2
 }

@@ -6,7 +6,7 @@ use vt_wire::binlog::statement::StatementSettings;
 
 use super::flow::Flow;
 use super::hashes::{adds_today, comparable};
-use super::local_time::{dates, has_offset, parses_times};
+use super::local_time::{date_default, dates, has_offset, parses_times};
 use super::table::type_name;
 
 /// The functions, as MySQL shows them in a default, whose results do not follow from the row.
@@ -59,7 +59,7 @@ impl Flow {
     /// Why another server would get other values from the ALTER TABLE than this copy has, if it would.
     pub fn replica_problem(&self, statement: &str) -> Option<String> {
         let settings = &self.environment.settings;
-        let is_zone_unknown = self.logged_zone() == "SYSTEM";
+        let is_zone_unknown = self.logged_zone(statement) == "SYSTEM";
         let varies = |it: &&Column| {
             let expression = it
                 .default_expression
@@ -87,14 +87,15 @@ impl Flow {
                 column.name
             ));
         }
-        let mut targets = self.copied().iter().map(|it| &it.1).chain(self.extra());
-        let has_local_default = targets
-            .any(|it| is_timestamp(it) && it.default.is_some() && it.default_expression.is_none());
-        if let Some(date) =
-            dates(statement).find(|it| is_zone_unknown && (has_local_default || has_offset(it)))
-        {
+        if let Some(date) = self.local_time(statement).filter(|_| is_zone_unknown) {
             return Some(format!(
                 "the time {date} would be read in another time zone there"
+            ));
+        }
+        if let Some(column) = self.shifted_column(statement) {
+            return Some(format!(
+                "daylight saving time could shift the TIMESTAMP column {} there",
+                column.name
             ));
         }
         let setting = NOT_SENT
@@ -103,17 +104,50 @@ impl Flow {
         setting.map(|it| format!("its expressions would be computed with another {it} there"))
     }
 
+    /// A time in the statement whose meaning depends on the time zone.
+    fn local_time<'a>(&self, statement: &'a str) -> Option<&'a str> {
+        let mut targets = self.copied().iter().map(|it| &it.1).chain(self.extra());
+        let has_local_default = targets
+            .any(|it| is_timestamp(it) && it.default.is_some() && it.default_expression.is_none());
+        dates(statement)
+            .find(|it| has_local_default || has_offset(it))
+            .or(date_default(statement).filter(|_| has_local_default))
+    }
+
+    fn needs_zone(&self, statement: &str) -> bool {
+        // That function gives the bounds of partitions.
+        self.needs_local_time
+            || self.local_time(statement).is_some()
+            || statement.to_lowercase().contains("unix_timestamp")
+    }
+
+    /// A column that is a TIMESTAMP before and after the change.
+    pub fn kept_timestamp(&self) -> Option<&Column> {
+        let mut copied = self.copied().iter();
+        let pair = copied.find(|(from, to)| is_timestamp(from) && is_timestamp(to));
+        pair.map(|it| &it.1)
+    }
+
+    /// In a zone with daylight saving time, MySQL's own ALTER TABLE can move a TIMESTAMP in the hour that repeats. This
+    /// is such a column, if a replica cannot be given UTC in place of that zone.
+    pub fn shifted_column(&self, statement: &str) -> Option<&Column> {
+        let keeps_zone = self.needs_zone(statement) || self.server_computes_local_times;
+        self.kept_timestamp()
+            .filter(|_| self.environment.utc_offset.is_none() && keeps_zone)
+    }
+
     /// The time zone for a replica. SYSTEM would be that of its own host.
-    fn logged_zone(&self) -> &str {
+    fn logged_zone(&self, statement: &str) -> &str {
         let environment = &self.environment;
-        match environment.settings.get("time_zone").unwrap_or("SYSTEM") {
-            _ if environment.utc_offset == Some(0) => "+00:00",
-            zone => zone,
+        match environment.utc_offset {
+            Some(0) => "+00:00",
+            None if self.kept_timestamp().is_some() && !self.needs_zone(statement) => "+00:00",
+            _ => environment.settings.get("time_zone").unwrap_or("SYSTEM"),
         }
     }
 
     /// The status variables for the ALTER TABLE. That of the way back is not in the user's words, but in the server's.
-    pub fn statement_status(&self, is_way_back: bool) -> Vec<u8> {
+    pub fn statement_status(&self, statement: &str, is_way_back: bool) -> Vec<u8> {
         let settings = &self.environment.settings;
         let value = |name| settings.get(name).unwrap_or_default();
         let own = value("sql_mode").split(',');
@@ -122,7 +156,7 @@ impl Flow {
         let modes = Vec::from_iter(own.chain(["NO_AUTO_VALUE_ON_ZERO", "ALLOW_INVALID_DATES"]));
         StatementSettings {
             sql_mode: &modes.join(","),
-            time_zone: self.logged_zone(),
+            time_zone: self.logged_zone(if is_way_back { "" } else { statement }),
             connection_collation: if is_way_back {
                 UTF8MB4
             } else {
@@ -189,6 +223,7 @@ mod tests {
             ("b datetime", "2020-01-01 10:00:00", true),
             ("b datetime", "2020-01-01 10:00:00-05:00", false),
             ("a timestamp", "2020-01-01 10:00:00", false),
+            ("a timestamp", "2020/1/1", false),
             ("a timestamp", "0000-00-00 00:00:00", true),
         ] {
             let (from, mut to) = (table(&["a timestamp"], &[]), table(&[to], &[]));
@@ -201,6 +236,32 @@ mod tests {
                 can,
                 "{time}"
             );
+        }
+    }
+
+    #[test]
+    fn a_replica_keeps_timestamps_in_the_hour_that_repeats_or_stops() {
+        let berlin = "Europe/Berlin";
+        for (statement, zone, offset, wanted) in [
+            ("MODIFY n BIGINT", "SYSTEM", None, Some("+00:00")),
+            ("MODIFY n BIGINT DEFAULT 10", berlin, None, Some("+00:00")),
+            ("MODIFY n BIGINT", "+01:00", Some(3600), Some("+01:00")),
+            ("DEFAULT '2020-01-01'", "+01:00", Some(3600), Some("+01:00")),
+            ("DEFAULT '2020-01-01'", berlin, None, None),
+            ("default 20200101", berlin, None, None),
+            ("PARTITION BY RANGE (UNIX_TIMESTAMP(a))", berlin, None, None),
+        ] {
+            let mut table = table(&["a timestamp"], &[]);
+            table.columns[0].default = Some("DEFAULT".to_owned());
+            let mut flow = Flow::unchanged(&table);
+            flow.environment.settings.set("time_zone", zone);
+            flow.environment.utc_offset = offset;
+            let goes_on = flow.replica_problem(statement).is_none();
+            let found = goes_on.then(|| flow.logged_zone(statement));
+            assert_eq!(found, wanted, "{statement} in {zone}");
+            flow.server_computes_local_times = true;
+            let goes_on = flow.replica_problem(statement).is_none();
+            assert_eq!(goes_on, offset.is_some(), "{statement} in {zone}");
         }
     }
 

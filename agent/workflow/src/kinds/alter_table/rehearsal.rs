@@ -9,7 +9,7 @@ use vt_sql::ddl::TableChange;
 use super::copies::Copies;
 use super::method::method;
 use super::survey::{measure, obstacles};
-use super::{AlterTable, plan_copies};
+use super::{AlterTable, note_local_times, plan_copies};
 use crate::apply::keys::job::Job;
 use crate::apply::keys::ties::equip;
 use crate::error::{Error, Result};
@@ -138,6 +138,7 @@ impl Rehearsal<'_> {
             let mut plan =
                 plan_copies(session, &changes, [&schemas[0], &schemas[1]], &ties).await?;
             if side == 0 {
+                note_local_times(session, &self.copies.settings, &mut plan).await?;
                 for flow in &mut plan.flows {
                     self.check_flow(session, flow).await?;
                 }
