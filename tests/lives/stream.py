@@ -33,12 +33,13 @@ class Stream(Consumer):
         for table in world.life.tables:
             name, columns = quoted(table.name), ", ".join(quoted(it.name) for it in world.fields[table.name] if not it.is_generated)
             plain.run(f"CREATE TABLE {name} LIKE {world.twin}.{name}", f"ALTER TABLE {name} DROP KEY by_code")
-            # In the server's zone, the INSERT would move a TIMESTAMP in the hour that repeats when daylight saving time ends.
+            # In the server's zone, the INSERT and the new keys would move a TIMESTAMP in the hour that repeats when daylight saving time ends.
             plain.run("SET time_zone = DEFAULT" if table.depends_on_zone() else "SET time_zone = '+00:00'")
-            plain.run(f"INSERT INTO {name} ({columns}) SELECT {columns} FROM {world.twin}.{name} ORDER BY {ID}", "SET time_zone = DEFAULT")
+            plain.run(f"INSERT INTO {name} ({columns}) SELECT {columns} FROM {world.twin}.{name} ORDER BY {ID}")
             # InnoDB does not log what a cascade changes.
             for key in world.foreign_keys(table.name) if table.actions else []:
                 plain.run(f"ALTER TABLE {name} ADD {key}")
+            plain.run("SET time_zone = DEFAULT")
         plain.run(LENIENT)
         with Session(host=HOST, port=world.port(0), user=self.user, password=self.cluster.password) as session:
             self.position = [session.rows("SHOW MASTER STATUS" if self.cluster.version < (8, 2) else "SHOW BINARY LOG STATUS")[0][4]]

@@ -6,6 +6,7 @@ import re
 from movement.copies import back_up
 from movement.expect import Failure, equal, expect, until
 from movement.names import quoted
+from movement.session import Session
 from movement.workflow import Workflow
 
 from .draw.schema import family
@@ -131,6 +132,15 @@ class AlterOperator(Operator):
                 raise Refusal(self.answer.message)
         self.find_workflow()
 
+    def keep_timestamps(self, session: Session, table: str, clauses: str) -> bool:
+        """MySQL's own copy moves a TIMESTAMP in the hour that repeats when daylight saving time ends. A workflow must keep
+        it, or refuse if the change needs the zone. So the twin gets an offset that nothing else has. Returns whether it did."""
+        kept = [it for it in self.world.fields[table] if it.kind == "timestamp" and not clauses.startswith(f"MODIFY {quoted(it.name)} ")]
+        if self.workflow and kept and "TIMESTAMP" not in clauses and session.value("SELECT @@time_zone") == "SYSTEM":
+            session.run("SET time_zone = '+05:45'")
+            return True
+        return False
+
     def alter_twin(self, clauses: str) -> str:
         """Returns MySQL's error."""
         world, alter = self.world, self.step.alter
@@ -140,6 +150,7 @@ class AlterOperator(Operator):
         with world.direct(self.client) as session:
             for child, key in keys:
                 world.plain.run(f"ALTER TABLE {world.twin}.{quoted(child.name)} DROP FOREIGN KEY {key[len('CONSTRAINT ') : key.index(' FOREIGN KEY')]}")
+            could_shift = self.keep_timestamps(session, alter.table, clauses)
             answer = ask(session, self.head + clauses)
             if self.workflow and "Invalid default value" in answer.message:
                 # A copy keeps a zero date as a default.
@@ -151,7 +162,10 @@ class AlterOperator(Operator):
                 answer = ask(session, self.head + clauses)
         for child, key in keys:
             column = f"{quoted(GROUP)} {clauses.split()[2]} {child.column(GROUP).options}"
-            world.plain.run(f"USE {world.twin}", *(f"ALTER TABLE {quoted(child.name)} {it}" for it in (f"MODIFY {column}", f"ADD {key}")))
+            with world.direct(self.client) as session:
+                session.run("SET sql_mode = 'NO_AUTO_VALUE_ON_ZERO,ALLOW_INVALID_DATES'")
+                self.keep_timestamps(session, child.name, "")
+                session.run(*(f"ALTER TABLE {quoted(child.name)} {it}" for it in (f"MODIFY {column}", f"ADD {key}")))
         was_redefined = world.is_redefined
         world.read_definitions()
         if self.workflow and alter.undo and not alter.adds_key and not keys:
@@ -162,6 +176,8 @@ class AlterOperator(Operator):
             world.may_end_stream = adds_column and (self.has_switched or "TIMESTAMP" in clauses)
             # After `back`, a replica would compute these columns again, perhaps in another zone.
             world.may_end_stream |= not self.is_switched and any(it.name == alter.table and it.depends_on_zone() for it in world.life.tables)
+            # A replica that ran the statement in UTC would go on to compute such columns of other tables in UTC.
+            world.may_end_stream |= could_shift and any(it.depends_on_zone() for it in world.life.tables)
         self.has_switched = True
         return answer.message
 
