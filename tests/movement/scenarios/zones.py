@@ -217,6 +217,11 @@ def a_replica_of_a_stream_keeps_times_in_the_hour_that_repeats(stage: Stage) -> 
                 found = server.rows(f"SELECT UNIX_TIMESTAMP(at) FROM {name}.t ORDER BY id")
                 equal([it[0] for it in found], [1761438600, 1761442200], f"the times after {command}")
         workflow.finish("complete")
+    # These statements need the zone.
+    for column in ("a TIMESTAMP NULL DEFAULT N'2020/01/01'", "b TIMESTAMP NULL DEFAULT +101", "c DATETIME DEFAULT '2020/01/01 10:00:00-05:00'"):
+        consumer = Consumer(stage, name, "*")
+        stage.alter(name, "t", f"ADD {column}, FORCE").switch_and_complete()
+        contains(consumer.read(), "a workflow switched")
     # The replica would stay in UTC, and compute this column in it.
     stage.application(name).run("CREATE TABLE days (id INT PRIMARY KEY, made TIMESTAMP NULL, day DATE AS (DATE(made)) STORED)")
     consumer, workflow = Consumer(stage, name, "*"), stage.alter(name, "t", "MODIFY n DECIMAL(30)")

@@ -34,7 +34,7 @@ pub fn parses_times(from: &Column, to: &Column) -> bool {
 }
 
 /// The strings in a statement that begin like a date, other than the zero date.
-pub fn dates(statement: &str) -> impl Iterator<Item = &str> {
+fn dates(statement: &str) -> impl Iterator<Item = &str> {
     let is_date = |it: &&str| {
         let (year, rest) = it.split_once('-').unwrap_or_default();
         year.parse::<u16>().is_ok_and(|it| it > 0) && rest.contains('-')
@@ -42,23 +42,35 @@ pub fn dates(statement: &str) -> impl Iterator<Item = &str> {
     statement.split(['\'', '"']).filter(is_date)
 }
 
-/// The first default in a statement that may be a date in any of MySQL's notations, such as `20200101` or `'2020/1/1'`.
-pub fn date_default(statement: &str) -> Option<&str> {
-    const SHORTEST: &str = "200101";
-    let is_gap = |it: char| it.is_whitespace() || "'\",".contains(it);
-    let lower = statement.to_ascii_lowercase();
-    lower.match_indices("default").find_map(|(at, word)| {
-        let rest = statement[at + word.len()..].trim_start_matches(is_gap);
-        rest.split(is_gap).next().filter(|it| {
-            it.len() >= SHORTEST.len()
-                && it.starts_with(|it: char| it.is_ascii_digit())
-                && it.contains(|it| ('1'..='9').contains(&it))
-        })
+/// A string in a statement that is a time with an offset. MySQL takes any punctuation between the parts of its date.
+pub fn time_with_offset(statement: &str) -> Option<&str> {
+    let mut strings = statement.split(['\'', '"', '\\']).map(str::trim);
+    strings.find(|it| {
+        it.starts_with(|it: char| it.is_ascii_digit())
+            && matches!(it.as_bytes(), [.., b'+' | b'-', _, _, b':', _, _])
     })
 }
 
-pub fn has_offset(date: &str) -> bool {
-    date.contains('+') || date.matches('-').count() > 2
+/// How often a statement may have this keyword or name.
+fn count_word(statement: &str, word: &str) -> usize {
+    let (statement, word) = (statement.to_lowercase(), word.to_lowercase());
+    let is_letter = |it: char| it.is_ascii_alphabetic() || it == '_';
+    let is_whole = |(at, found): &(usize, &str)| {
+        !statement[..*at].ends_with(is_letter)
+            && !statement[at + found.len()..].starts_with(is_letter)
+    };
+    let first_part = word.split(['`', '"']).find(|it| !it.is_empty());
+    let found = statement.match_indices(first_part.unwrap_or(&word));
+    found.filter(is_whole).count()
+}
+
+/// Whether a statement may have set the constant default that a column has, to something other than the zero date. A
+/// date has too many notations to be recognised in the text.
+pub fn may_set_default(statement: &str, column: &Column) -> bool {
+    column.default.is_some()
+        && column.default_expression.is_none()
+        && count_word(statement, &column.name) > 0
+        && count_word(statement, "default") > count_word(statement, "default '0000-00-00")
 }
 
 /// The TIMESTAMP columns in a result of SHOW CREATE TABLE whose default is a time, each with that time.
@@ -100,7 +112,7 @@ impl Table {
             || ["from_unixtime(", "unix_timestamp("]
                 .iter()
                 .any(|it| plain.contains(it))
-            || dates(expression).any(has_offset)
+            || time_with_offset(expression).is_some()
             || self.names(expression, is_text)
                 && (asks_for_time(&plain) || self.names(expression, is_time))
     }
@@ -147,6 +159,7 @@ mod tests {
             ("(`day` < `due`)", true),
             ("(`day` < TIMESTAMP\\'2020-01-01 00:00:00\\')", true),
             ("(`due` < _utf8mb4\\'2020-01-01 00:00:00+02:00\\')", true),
+            ("(`due` < _utf8mb4\\'2020/01/01 00:00:00-05:00\\')", true),
             ("(`due` < _utf8mb4\\'2020-01-01 00:00:00\\')", false),
             (
                 "json_unquote(json_extract(`j`,_utf8mb4\\'$.date\\'))",

@@ -6,7 +6,7 @@ use vt_wire::binlog::statement::StatementSettings;
 
 use super::flow::Flow;
 use super::hashes::{adds_today, comparable};
-use super::local_time::{date_default, dates, has_offset, parses_times};
+use super::local_time::{is_time, may_set_default, parses_times, time_with_offset};
 use super::table::type_name;
 
 /// The functions, as MySQL shows them in a default, whose results do not follow from the row.
@@ -87,9 +87,16 @@ impl Flow {
                 column.name
             ));
         }
-        if let Some(date) = self.local_time(statement).filter(|_| is_zone_unknown) {
+        if let Some(date) = time_with_offset(statement).filter(|_| is_zone_unknown) {
             return Some(format!(
                 "the time {date} would be read in another time zone there"
+            ));
+        }
+        let mut defaults = self.time_defaults(statement);
+        if let Some(column) = defaults.find(|it| is_zone_unknown && is_timestamp(it)) {
+            return Some(format!(
+                "the default of column {} would be read in another time zone there",
+                column.name
             ));
         }
         if let Some(column) = self.shifted_column(statement) {
@@ -104,20 +111,17 @@ impl Flow {
         setting.map(|it| format!("its expressions would be computed with another {it} there"))
     }
 
-    /// A time in the statement whose meaning depends on the time zone.
-    fn local_time<'a>(&self, statement: &'a str) -> Option<&'a str> {
-        let mut targets = self.copied().iter().map(|it| &it.1).chain(self.extra());
-        let has_local_default = targets
-            .any(|it| is_timestamp(it) && it.default.is_some() && it.default_expression.is_none());
-        dates(statement)
-            .find(|it| has_local_default || has_offset(it))
-            .or(date_default(statement).filter(|_| has_local_default))
+    /// The columns that the statement may give a time as their default.
+    fn time_defaults<'a>(&'a self, statement: &'a str) -> impl Iterator<Item = &'a Column> {
+        let targets = self.copied().iter().map(|it| &it.1).chain(self.extra());
+        targets.filter(move |it| is_time(it) && may_set_default(statement, it))
     }
 
     fn needs_zone(&self, statement: &str) -> bool {
-        // That function gives the bounds of partitions.
         self.needs_local_time
-            || self.local_time(statement).is_some()
+            || self.time_defaults(statement).next().is_some()
+            || time_with_offset(statement).is_some()
+            // That function gives the bounds of partitions.
             || statement.to_lowercase().contains("unix_timestamp")
     }
 
@@ -219,20 +223,21 @@ mod tests {
 
     #[test]
     fn a_time_in_the_statement_needs_a_known_zone_if_mysql_converts_it() {
-        for (to, time, can) in [
+        for (to_text, time, can) in [
             ("b datetime", "2020-01-01 10:00:00", true),
             ("b datetime", "2020-01-01 10:00:00-05:00", false),
             ("a timestamp", "2020-01-01 10:00:00", false),
             ("a timestamp", "2020/1/1", false),
             ("a timestamp", "0000-00-00 00:00:00", true),
         ] {
-            let (from, mut to) = (table(&["a timestamp"], &[]), table(&[to], &[]));
+            let (from, mut to) = (table(&["a timestamp"], &[]), table(&[to_text], &[]));
             to.columns[0].default = Some("DEFAULT".to_owned());
             let flow = Flow::new((&from, Key::default()), (&to, Key::default()), |it| {
                 Some(it.to_owned())
             });
             assert_eq!(
-                flow.replica_problem(&format!("DEFAULT '{time}'")).is_none(),
+                flow.replica_problem(&format!("MODIFY {to_text} DEFAULT '{time}'"))
+                    .is_none(),
                 can,
                 "{time}"
             );
@@ -244,11 +249,26 @@ mod tests {
         let berlin = "Europe/Berlin";
         for (statement, zone, offset, wanted) in [
             ("MODIFY n BIGINT", "SYSTEM", None, Some("+00:00")),
-            ("MODIFY n BIGINT DEFAULT 10", berlin, None, Some("+00:00")),
+            (
+                "ADD data INT DEFAULT 20200101",
+                berlin,
+                None,
+                Some("+00:00"),
+            ),
             ("MODIFY n BIGINT", "+01:00", Some(3600), Some("+01:00")),
-            ("DEFAULT '2020-01-01'", "+01:00", Some(3600), Some("+01:00")),
-            ("DEFAULT '2020-01-01'", berlin, None, None),
-            ("default 20200101", berlin, None, None),
+            (
+                "ALTER a SET DEFAULT 101",
+                "+01:00",
+                Some(3600),
+                Some("+01:00"),
+            ),
+            ("ALTER `A` SET DEFAULT N'2020/01/01'", berlin, None, None),
+            (
+                "modify a timestamp default /* c */ +101",
+                berlin,
+                None,
+                None,
+            ),
             ("PARTITION BY RANGE (UNIX_TIMESTAMP(a))", berlin, None, None),
         ] {
             let mut table = table(&["a timestamp"], &[]);
