@@ -59,7 +59,7 @@ impl SchemaDropper {
         match self.orders.borrow().as_ref().map(|it| &it.desired.goal) {
             Some(Goal::Primary { schemas, .. }) => schemas
                 .iter()
-                .any(|it| is_schema_of(keyspace, it))
+                .any(|it| is_schema_of(&keyspace.to_lowercase(), &it.to_lowercase()))
                 .then_some("the primary still serves the keyspace"),
             _ => Some("the replica set is changing its primary"),
         }
@@ -73,7 +73,11 @@ impl SchemaDropper {
         let mut conn = AdminConn::connect_as(&self.socket, login, CONNECT_TIMEOUT).await?;
         conn.execute("SET SESSION lock_wait_timeout = 1").await?;
         let mut left: Vec<String> = conn.rows("SHOW DATABASES").await?;
-        left.retain(|it| is_schema_of(keyspace, it));
+        // With lower_case_table_names, the server answers in lower case.
+        let query =
+            format!("SELECT IF(@@lower_case_table_names = 0, '{keyspace}', LOWER('{keyspace}'))");
+        let listed_as = conn.rows::<String>(&query).await?.concat();
+        left.retain(|it| is_schema_of(&listed_as, it));
         let (mut dropped, mut waits_for, until) = (Vec::new(), "", Instant::now() + TURN);
         while let Some(schema) = left.first().filter(|_| Instant::now() < until) {
             if let Some(obstacle) = self.obstacle(keyspace) {

@@ -150,6 +150,27 @@ def a_table_keeps_its_entry_when_the_router_reads_expired_columns_together(stage
     equal([session.value(f"SELECT COUNT(*) FROM Orders WHERE id = {it}") for it in (1, 3, 4, 11)], [1] * 4, "the rows that their keys find")
 
 
+@scenario(261, own_cluster=(2, 2), my_cnf=("lower_case_table_names=1",))
+def a_keyspace_with_capitals_is_measured_and_purged_where_servers_ignore_case(stage: Stage) -> None:
+    cases, cluster = Cases(), stage.cluster
+    for options in ((), ("--sharded", "--shards=2", f"--replica-set={MAIN}")):
+        name = stage.keyspace(*options, prefix="Shop")
+        if options:
+            cluster.vtctl("vschema", "apply", "--keyspace", name, "-", stdin=json.dumps(vschema_of(t=("id", "hash"))))
+        with cases.case(f"the usage of {name}"), cluster.application(name) as session:
+            session.run(f"CREATE TABLE t {COLUMNS}", f"INSERT INTO t VALUES {ROWS}")
+
+            def is_measured(name: str = name) -> bool:
+                session.run(*["SELECT * FROM t"] * 20)
+                return all(it["bytes"] and it["rows_read_per_s"] for it in cluster.vtctl("shard", "list", name))
+
+            until("each shard has a size and a load", is_measured)
+        with cases.case(f"the purge of {name}"):
+            cluster.vtctl("keyspace", "delete", name, "--force", "--purge")
+            equal(stage.admin().column("SHOW DATABASES LIKE 'shop%'"), [], "the schemas that are left")
+    cases.finish()
+
+
 @scenario(119)
 def tables_that_differ_in_case_stay_apart(stage: Stage) -> None:
     session = stage.application(sharded(stage, vschema_of(Orders=("id", "hash"), ORDERS=("n", "hash"))))

@@ -35,7 +35,7 @@ impl Meter {
         schemas: &[String],
     ) -> Result<Vec<ShardUsage>> {
         let mut session = Session::with_settings(server, SETTINGS).await?;
-        let sizes = sizes(&mut session).await?;
+        let (sizes, case) = (sizes(&mut session).await?, session.name_case().await?);
         let sql = "SELECT object_schema, SUM(count_read), SUM(count_write) \
              FROM performance_schema.table_io_waits_summary_by_table GROUP BY 1";
         let rows = session.texts(sql).await?.into_iter();
@@ -43,7 +43,7 @@ impl Meter {
             rows.map(|[schema, read, written]| (schema, [number(&read), number(&written)])),
         );
         let rate = |schema: &String, which: usize| {
-            let (at, before) = self.last.as_ref()?;
+            let ((at, before), schema) = (self.last.as_ref()?, &case.key(schema));
             let count = counts.get(schema)?[which]
                 .saturating_sub(before.get(schema).map_or(0, |it| it[which]));
             (count * 1_000).checked_div(at.elapsed().as_millis() as u64)
@@ -54,7 +54,7 @@ impl Meter {
             rows_written_per_s: rate(schema, 1).unwrap_or(0),
             ..sizes
                 .iter()
-                .find(|it| it.schema == *schema)
+                .find(|it| case.same(&it.schema, schema))
                 .cloned()
                 .unwrap_or_default()
         };
