@@ -33,6 +33,7 @@ class Stream(Consumer):
         for table in world.life.tables:
             name, columns = quoted(table.name), ", ".join(quoted(it.name) for it in world.fields[table.name] if not it.is_generated)
             plain.run(f"CREATE TABLE {name} LIKE {world.twin}.{name}", f"ALTER TABLE {name} DROP KEY by_code")
+            self.relax_unique_keys(table.name)
             # In the server's zone, the INSERT and the new keys would move a TIMESTAMP in the hour that repeats when daylight saving time ends.
             plain.run("SET time_zone = DEFAULT" if table.depends_on_zone() else "SET time_zone = '+00:00'")
             plain.run(f"INSERT INTO {name} ({columns}) SELECT {columns} FROM {world.twin}.{name} ORDER BY {ID}")
@@ -44,6 +45,14 @@ class Stream(Consumer):
         with Session(host=HOST, port=world.port(0), user=self.user, password=self.cluster.password) as session:
             self.position = [session.rows("SHOW MASTER STATUS" if self.cluster.version < (8, 2) else "SHOW BINARY LOG STATUS")[0][4]]
         world.is_redefined, world.may_end_stream, self.is_spread = False, False, len(world.replica_sets()) > 1
+
+    def relax_unique_keys(self, table: str) -> None:
+        """The log of several replica sets keeps the order of changes only for each primary key. A parent's id stays in its shard."""
+        world, name = self.world, quoted(table)
+        shown = world.plain.rows(f"SHOW CREATE TABLE {name}")[0][1]
+        for key, columns in re.findall(r"(?m)^  UNIQUE KEY (`\w+`) (\(.*\)),?$", shown if "\n  PRIMARY KEY" in shown else ""):
+            if key != "`by_id`" or all(it.parent != table for it in world.life.tables):
+                world.plain.run(f"ALTER TABLE {name} DROP KEY {key}, ADD KEY {key} {columns}")
 
     def check(self) -> None:
         world, self.text = self.world, ""
@@ -61,6 +70,7 @@ class Stream(Consumer):
         if switches and (self.keyspace != world.home or world.may_end_stream):
             self.begin()
             return
+        equal(switches, [], "the switches that have ended the stream")
         self.apply()
         for table, fields in world.fields.items():
             columns = [[(it.name, *it.definition[:2]) for it in side] for side in (fields_of(world.plain, self.keyspace, table), fields)]

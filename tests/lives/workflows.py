@@ -107,6 +107,9 @@ class Operator:
     def follow_switch(self) -> None:
         world = self.world
         self.other, (world.vschema, world.home) = (world.vschema, world.home), self.other
+        # A sharding fills the tables of lookups anew, and a consumer may have copies of them.
+        vindexes = [it for vschema in (world.vschema, self.other[0]) for it in vschema.get("vindexes", {}).values()]
+        world.may_end_stream = self.step.kind == "shard" and any("lookup" in it["type"] for it in vindexes)
 
 
 class AlterOperator(Operator):
