@@ -34,6 +34,8 @@ def plain_server(cluster: Cluster, *settings: str, port: int = 0) -> Iterator[st
         subprocess.run([*mysqld, "--initialize-insecure"], check=True, capture_output=True, timeout=120)
         network = [f"--port={port}", f"--bind-address={HOST}"] if port else ["--skip-networking"]
         options = [*network, "--loose-mysqlx=0", "--secure-file-priv=NULL", f"--socket={folder}/socket"]
+        # With the cluster's logs, it is kept after a failure.
+        options.append(f"--log-error={cluster.local}/log/plain-mysqld.log")
         with subprocess.Popen([*mysqld, *options], env={**os.environ, "TZ": TIME_ZONE}, stderr=subprocess.DEVNULL) as server:
             try:
 
