@@ -44,7 +44,7 @@ def running_cluster(
 
 
 def line(scenario: Scenario) -> str:
-    return f"{', '.join(map(str, scenario.numbers)):<16}{scenario.title:<66}"
+    return f"{', '.join(map(str, scenario.numbers)):<16}{scenario.title:<65} "
 
 
 def play(scenario: Scenario, cluster: Cluster) -> str:
