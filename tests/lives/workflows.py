@@ -159,9 +159,11 @@ class AlterOperator(Operator):
                 # A copy keeps a zero date as a default.
                 session.run(f"SET sql_mode = REGEXP_REPLACE(@@sql_mode, '{ZERO_DATE_MODES}', '')")
                 answer = ask(session, self.head + clauses)
-            if self.workflow and ("MODIFY" not in clauses or alter.changes_id) and re.search(r"Incorrect date(time)? value", answer.message):
-                # Invalid dates survive a copy that does not convert them.
-                session.run("SET sql_mode = 'ALLOW_INVALID_DATES'")
+            if self.workflow and re.search(r"Incorrect date(time)? value", answer.message):
+                # Invalid dates survive a copy unless it makes dates from another type, which no life does. A conversion stays strict.
+                converts = "MODIFY" in clauses and not alter.changes_id
+                others = f"REGEXP_REPLACE(@@sql_mode, '{ZERO_DATE_MODES}', '')" if converts else "''"
+                session.run(f"SET sql_mode = CONCAT('ALLOW_INVALID_DATES,', {others})")
                 answer = ask(session, self.head + clauses)
         for child, key in keys:
             column = f"{quoted(GROUP)} {clauses.split()[2]} {child.column(GROUP).options}"
