@@ -168,8 +168,19 @@ def a_new_unique_key_is_checked_over_all_shards(stage: Stage) -> None:
                 other.run(f"ALTER TABLE word MODIFY w VARCHAR(9) {charset}")
         other.run("CREATE TABLE pair (id INT PRIMARY KEY, n INT)", "ALTER VSCHEMA ON pair ADD VINDEX hash(id)")
         other.run("INSERT INTO pair VALUES (1, 7), (4, 7)")
+        for column in ("SERIAL", "INT2 UNIQUE", "DECIMAL(9, 2) UNIQUE", "DOUBLE UNIQUE"):
+            with fails("(1062,"):
+                other.run(f"ALTER TABLE pair MODIFY n {column}")
+            with fails("Duplicate entry"):
+                stage.apply(name, f"ALTER TABLE pair MODIFY n {column}", "--strategy=direct")
+        # In a BLOB, only identical texts are duplicates.
+        to_blob = "ALTER TABLE pair MODIFY note BLOB, ADD UNIQUE (note(9))"
+        other.run("ALTER TABLE pair ADD note VARCHAR(9) DEFAULT 'same'")
         with fails("(1062,"):
-            other.run("ALTER TABLE pair MODIFY n SERIAL")
+            other.run(to_blob)
+        with fails("Duplicate entry"):
+            stage.apply(name, to_blob, "--strategy=direct")
+        other.run("UPDATE pair SET note = 'SAME' WHERE id = 4", to_blob)
         other.run("CREATE TABLE child (id INT PRIMARY KEY, parent INT)", "ALTER VSCHEMA ON child ADD VINDEX hash(id)")
         with fails("may be in different shards"):
             stage.apply(name, "ALTER TABLE child ADD FOREIGN KEY (parent) REFERENCES t (id)", "--strategy=direct")

@@ -66,6 +66,22 @@ pub struct Cascade {
     pub sets_null: bool,
 }
 
+/// The column's type as `information_schema` names it. MySQL accepts synonyms for most types.
+pub(super) fn data_type(column: &ColumnDefinition) -> String {
+    let written = column.type_name.to_lowercase();
+    let name = match written.as_str() {
+        "int1" | "bool" | "boolean" => "tinyint",
+        "int2" => "smallint",
+        "int3" | "middleint" => "mediumint",
+        "int4" | "integer" => "int",
+        "int8" | "serial" => "bigint",
+        "character" => "char",
+        "varcharacter" => "varchar",
+        other => other,
+    };
+    name.to_owned()
+}
+
 impl Changes {
     pub fn retypes(&self, column: &str) -> bool {
         self.converts_to.is_some() || self.column(column).is_some()

@@ -7,7 +7,7 @@ use vt_sql::{
 };
 use vt_vschema::{CompiledKeyspace, CompiledTable, TableKind, TableVindex};
 
-use super::changes::{Cascade, Changes, Verb, assigned_by_trigger_body, collation};
+use super::changes::{Cascade, Changes, Verb, assigned_by_trigger_body, collation, data_type};
 use super::foreign;
 use super::functions::varying_call;
 use super::proof::Proof;
@@ -242,13 +242,8 @@ fn check_trigger(
 
 /// Whether the new column definition keeps each value unchanged, and keeps which values compare as equal.
 pub(super) fn keeps_values(old: &Column, new: &ColumnDefinition, table_collation: &str) -> bool {
-    let type_name = new.type_name.to_lowercase();
-    let (type_name, is_unsigned) = match type_name.as_str() {
-        "integer" => ("int", new.is_unsigned),
-        "serial" => ("bigint", true),
-        "bool" | "boolean" => ("tinyint", false),
-        other => (other, new.is_unsigned),
-    };
+    let type_name = &*data_type(new);
+    let is_unsigned = new.is_unsigned || new.type_name.eq_ignore_ascii_case("serial");
     let kind = Column::of_type("", type_name, if is_unsigned { "unsigned" } else { "" }).kind;
     let is_same_type = old.definition.split(['(', ' ']).next() == Some(type_name);
     let is_no_shorter = match (old.size(0), new.size) {

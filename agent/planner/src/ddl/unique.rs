@@ -5,7 +5,7 @@ use vt_sql::ddl::{Action, ColumnDefinition, KeyPart};
 use vt_sql::splice::quoted_name;
 use vt_vschema::TableVindex;
 
-use super::changes::{Changes, collation};
+use super::changes::{Changes, collation, data_type};
 use super::check::{TableFacts, keeps_values};
 use crate::sharding::{Column, ColumnKind, Keys, UniqueKey};
 
@@ -51,6 +51,14 @@ impl KeyValue {
         }
     }
 
+    /// A value that is equal only for identical values of the column. These stay equal in any new type.
+    fn identical(column: &Column) -> Self {
+        match Self::of(column) {
+            value if column.collation.is_empty() => value,
+            value => value.cast("binary", ""),
+        }
+    }
+
     fn in_collation(mut self, collation: &str) -> Self {
         // The BINARY attribute tells more values apart, not fewer.
         let Some((charset, rest)) = collation.split_once('_').filter(|it| it.0 != "binary") else {
@@ -90,7 +98,7 @@ impl Changes {
         primary: &TableVindex,
     ) -> Vec<UniqueCheck> {
         let added = self.unique_keys.iter();
-        let added = added.filter_map(|it| self.check_added(facts, it, primary));
+        let added = added.flat_map(|it| self.check_added(facts, it, primary));
         let kept = keys.unique.iter();
         let kept = kept.filter_map(|it| self.check_converted(facts, it, primary));
         added.chain(kept).collect()
@@ -101,7 +109,7 @@ impl Changes {
         facts: &TableFacts,
         key: &[Option<KeyPart>],
         primary: &TableVindex,
-    ) -> Option<UniqueCheck> {
+    ) -> Vec<UniqueCheck> {
         let added = |part: &KeyPart| {
             let items = self.actions.iter().flat_map(|action| match action {
                 Action::Add(items) => &items[..],
@@ -115,23 +123,27 @@ impl Changes {
         if is_within_shard(parts.clone(), primary)
             || new_columns.clone().any(|it| it.starts_as_null)
         {
-            return None;
+            return Vec::new();
         } else if key.contains(&None) || new_columns.next().is_some() {
-            return Some(UniqueCheck::Warn(NOT_CHECKED));
+            return vec![UniqueCheck::Warn(NOT_CHECKED)];
         }
-        let mut values = Vec::new();
+        let (mut values, mut warning) = (Vec::new(), None);
         for part in parts {
             // MySQL refuses a column that does not exist.
-            let column = facts.column(&self.name_before(&part.column))?;
+            let Some(column) = facts.column(&self.name_before(&part.column)) else {
+                return Vec::new();
+            };
             let Some(mut value) = self.value_after(facts, column) else {
-                return Some(UniqueCheck::Warn(NOT_CONVERTED));
+                values.push(KeyValue::identical(column));
+                warning = Some(UniqueCheck::Warn(NOT_CONVERTED));
+                continue;
             };
             if let Some(length) = part.prefix {
                 value.sql = format!("LEFT({}, {length})", value.sql);
             }
             values.push(value);
         }
-        Some(UniqueCheck::Search(values))
+        Vec::from_iter([UniqueCheck::Search(values)].into_iter().chain(warning))
     }
 
     fn check_converted(
@@ -176,7 +188,7 @@ impl Changes {
         let is_integer = |kind| matches!(kind, ColumnKind::Integer { .. });
         let is_bytes = matches!(old.kind, ColumnKind::Binary | ColumnKind::FixedBinary(_));
         let digits = format!("({})", new.size.unwrap_or(0));
-        Some(match new.type_name.to_lowercase().as_str() {
+        Some(match data_type(new).as_str() {
             "char" | "varchar" | "tinytext" | "text" | "mediumtext" | "longtext"
                 if is_text || is_bytes =>
             {
@@ -187,7 +199,7 @@ impl Changes {
             "date" => same.cast("date", ""),
             "datetime" | "timestamp" => same.cast("datetime", &digits),
             "time" => same.cast("time", &digits),
-            "tinyint" | "smallint" | "mediumint" | "int" | "integer" | "bigint" => match old.kind {
+            "tinyint" | "smallint" | "mediumint" | "int" | "bigint" => match old.kind {
                 kind if is_integer(kind) => same,
                 ColumnKind::Named => return None,
                 _ => same.cast("decimal", "(65)"),
@@ -258,6 +270,15 @@ mod tests {
             (
                 "CHANGE n m BIGINT, ADD UNIQUE (m, code(2))",
                 "n LEFT(code, 2)",
+            ),
+            ("MODIFY n SERIAL", "n"),
+            ("MODIFY n INT2 UNIQUE", "n"),
+            ("MODIFY code MIDDLEINT", "CAST(code AS decimal(65))"),
+            ("MODIFY code CHARACTER(9) CHARSET utf8mb4", folded),
+            ("MODIFY n DECIMAL(9, 2) UNIQUE", "n warning"),
+            (
+                "MODIFY code BLOB, ADD UNIQUE (n, code(2))",
+                "n CAST(code AS binary) warning warning",
             ),
             ("ADD UNIQUE (n, id), ADD x INT UNIQUE", ""),
             ("ADD x INT NOT NULL UNIQUE", "warning"),
