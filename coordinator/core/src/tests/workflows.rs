@@ -6,14 +6,14 @@ use vt_proto::{
     backups::DAY_MS,
     ids::KeyspaceName,
     wire::{WorkflowAction as Action, WorkflowReport, WorkflowReports, WorkflowStep as Step},
-    workflow::{Kind, Pace, Phase, Sharding, UNVERIFIED, Workflow},
+    workflow::{Kind, Pace, Phase, Sharding, UNVERIFIED, Workflow, WorkflowState},
 };
 
 use super::{Stage, alias, gtids};
 use crate::{
     intent::{self, workflows},
     log::{format, refusal::Refusal, vschema::BESIDES},
-    workflow::history,
+    workflow::{Situation, history, view},
 };
 
 fn shop() -> KeyspaceName {
@@ -267,6 +267,30 @@ fn a_workflow_cuts_over_only_when_the_target_tables_and_the_replicas_have_caught
     stage.reports(1);
     stage.engine(0, false, |_| ());
     assert_eq!(stage.routed(), (1, false));
+}
+
+#[test]
+fn a_workflow_keeps_its_progress_until_the_primary_answers_a_request_to_switch() {
+    for (lag_ms, reason) in [
+        (60_000, "the copy is behind"),
+        (0, "a primary has not answered the request yet"),
+    ] {
+        let mut stage = Stage::with_shop(1);
+        stage.start_workflow(sharding()).unwrap();
+        stage.engine(0, false, |it| (it.rows_done, it.lag_ms) = (7, lag_ms));
+        stage.act(Action::Switch).unwrap();
+        stage.reports(0);
+        let shown = view(Situation {
+            state: stage.core.state(),
+            health: stage.core.health(),
+            now: stage.now,
+            workflow: stage.workflow(),
+        });
+        let progress = shown.progress.unwrap();
+        assert_eq!(shown.state, WorkflowState::CatchingUp.to_string());
+        assert_eq!((progress.rows_done, &*progress.waits_for), (7, reason));
+        assert_eq!(stage.workflow().phase, Phase::Running);
+    }
 }
 
 #[test]

@@ -93,8 +93,14 @@ impl<'a> Situation<'a> {
 
     /// The report of a replica set's open primary about the workflow's current order.
     pub(crate) fn report(&self, set: &ReplicaSetName) -> Option<&'a WorkflowReport> {
+        let last = self.last_report(set);
+        last.filter(|it| it.order == self.workflow.order)
+    }
+
+    /// The same, but possibly about an earlier order. No decision may rely on it.
+    pub(super) fn last_report(&self, set: &ReplicaSetName) -> Option<&'a WorkflowReport> {
         let mut reports = self.open_primary(set)?.workflows.as_ref()?.reports.iter();
-        reports.find(|it| (it.id, it.order) == (self.workflow.id, self.workflow.order))
+        reports.find(|it| it.id == self.workflow.id)
     }
 
     /// Each primary's report about the workflow. None unless all of them have reported.

@@ -6,7 +6,10 @@ use vt_proto::{
     workflow::{Phase, Workflow, WorkflowState},
 };
 
-use super::{kinds, situation::Situation};
+use super::{
+    kinds,
+    situation::{Situation, sets},
+};
 use crate::{health::Health, log::state::State};
 
 /// The newest workflow of this name, or else the one with this id.
@@ -48,6 +51,30 @@ fn sum(reports: &[&WorkflowReport]) -> WorkflowReport {
     }
 }
 
+/// The progress before a request to switch that a primary has not answered yet. A busy copy takes a while to answer, and
+/// the operator needs to know what it is busy with.
+fn before_request(situation: Situation<'_>) -> Option<WorkflowReport> {
+    let workflow = situation.workflow;
+    if !workflow.switch_wanted || workflow.phase != Phase::Running {
+        return None;
+    }
+    let sets = sets(situation.state, workflow);
+    let reports = sets.iter().map(|set| situation.last_report(set));
+    let reports: Vec<_> = reports.collect::<Option<_>>()?;
+    let last = sum(&reports);
+    let waits_for = situation.obstacle(&reports);
+    Some(WorkflowReport {
+        step: last.step,
+        waits_for: waits_for.unwrap_or("a primary has not answered the request yet".to_owned()),
+        rows_done: last.rows_done,
+        rows_total: last.rows_total,
+        bytes_total: last.bytes_total,
+        remaining_ms: last.remaining_ms,
+        lag_ms: last.lag_ms,
+        ..WorkflowReport::default()
+    })
+}
+
 pub fn view(situation: Situation<'_>) -> WorkflowView {
     let workflow = situation.workflow;
     let reports = situation.reports().unwrap_or_default();
@@ -57,6 +84,7 @@ pub fn view(situation: Situation<'_>) -> WorkflowView {
         progress.waits_for = situation.obstacle(&reports).unwrap_or_default();
     } else if reports.is_empty() && !workflow.is_finished() {
         progress.waits_for = "a primary has not reported yet".to_owned();
+        progress = before_request(situation).unwrap_or(progress);
     }
     let status = kinds::of(&workflow.kind).status(situation);
     if let Some((_, waits_for)) = &status {
