@@ -222,6 +222,13 @@ pub async fn sql_starts_workflows(shop: &Shop<'_>) -> anyhow::Result<()> {
         ),
     ] {
         shop.wait_for("commerce.ledger", state).await?;
+        if status == "complete" {
+            eventually("the switch is verified", async || {
+                let shown = shop.vtctl("workflow show commerce.ledger").await?;
+                anyhow::Ok(shown["verification"] == "passed")
+            })
+            .await?;
+        }
         let rows: Vec<mysql_async::Row> = session
             .query(format!("SHOW VITESS_MIGRATIONS LIKE '{uuid}'"))
             .await?;
