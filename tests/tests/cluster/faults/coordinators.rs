@@ -2,12 +2,15 @@
 
 use std::{fs, time::Duration};
 
+use anyhow::{Context as _, ensure};
 use nix::sys::signal::Signal;
+use serde_json::Value;
 use tokio::{
     io::{AsyncReadExt as _, AsyncWriteExt as _},
     net::TcpStream,
     time::sleep,
 };
+use vt_kit::eventually_ok;
 use vt_tests::cluster::{
     local::{kill_now, signal},
     view::Process,
@@ -54,6 +57,16 @@ async fn on_own_disk(stage: &mut Stage) -> Done {
         kill_now(pid)?;
         stage.cluster.move_to_disk(LAST, 400 << 20)?;
         stage.cluster.heal().await?;
+        // A disk that freezes while the coordinator starts is another fault: it then serves no metrics at all.
+        eventually_ok("the coordinator has started", async || {
+            let status = stage.vtctl("coordinator status -o json").await?;
+            let status: Value = serde_json::from_str(&status)?;
+            let members = status["members"].as_array().context("no members")?;
+            let answers = |it: &Value| it["id"] == 3 && it["unreachable"].is_null();
+            ensure!(members.iter().any(answers), "{status}");
+            Ok(())
+        })
+        .await?;
     }
     Ok(())
 }
