@@ -13,13 +13,17 @@ from .stage import SERIALS, Stage
 class User:
     """`grants` are as `vtctl user create --grant` takes them."""
 
-    def __init__(self, stage: Stage, *grants: str, prefix: str = "user") -> None:
+    def __init__(self, stage: Stage, *grants: str, prefix: str = "user", router: str | None = None) -> None:
         self.stage, self.cluster, self.name = stage, stage.cluster, f"{prefix}{next(SERIALS)}"
+        self.router = router or min(self.cluster.routers)
+        self.create(*grants)
+
+    def create(self, *grants: str) -> None:
         self.cluster.vtctl("user", "create", self.name, *(f"--grant={it}" for it in grants), stdin=self.cluster.password + "\n")
         until(f"the router knows {self.name}", self.shown_grants)
 
     def connect(self, keyspace: str | None, **options: Any) -> Session:
-        port = self.cluster.routers[min(self.cluster.routers)]
+        port = self.cluster.routers[self.router]
         session = Session(host=HOST, port=port, user=self.name, password=self.cluster.password, database=keyspace, **options)
         return self.stage.enter_context(session)
 

@@ -129,7 +129,8 @@ async fn serve(
         ))),
         ..new_worker(&shared, shared.pool, (&digests, &metrics))
     });
-    let sweepers = [&*worker, worker.side()].map(|it| spawn_local(Rc::clone(&it.pool).sweep()));
+    let sweepers = [&*worker, worker.side()]
+        .map(|it| spawn_local(Rc::clone(&it.pool).sweep(shared.topology.clone())));
     if let Some(checks) = checks {
         spawn_local(definitions::serve(
             Rc::clone(&worker),

@@ -33,6 +33,7 @@ use self::place::ServerPlace;
 use self::prepared::Contents;
 use self::shares::Shares;
 use super::observe::metrics::{Metrics, PoolState};
+use super::topology::Topology;
 
 /// The default limit on connections from one router thread to one server.
 pub const CONNECTIONS_MAX_DEFAULT: usize = 64;
@@ -315,7 +316,7 @@ impl Pool {
         let now = Instant::now();
         // Do not reuse a connection that gained a default schema (it cannot be unset) or whose rights are outdated.
         let is_fit = connection.schema.is_some() == bucket.key.has_schema
-            && connection.has_rights_of(bucket.key.login.as_ref())
+            && bucket.has_login_of(&connection)
             && connection.deferred.statements.is_empty();
         if !is_fit || !connection.is_at_boundary() || connection.is_old(self.limits.life, now) {
             return;
@@ -343,19 +344,41 @@ impl Pool {
         }
     }
 
-    /// The thread's background loop that closes connections which are too old or have been idle too long.
-    pub async fn sweep(self: Rc<Self>) {
+    /// The thread's background loop, which closes the connections that should not be used again.
+    pub async fn sweep(self: Rc<Self>, topology: Topology) {
         let mut ticks = tokio::time::interval(SWEEP_PERIOD);
+        let (mut changes, mut known) = (topology.subscribe(), topology.load());
         loop {
-            ticks.tick().await;
-            let now = Instant::now();
-            let mut stale = Vec::new();
-            self.buckets.borrow_mut().retain(|_, bucket| {
-                stale.extend(bucket.take_stale(now, self.limits.idle));
-                stale.extend(bucket.take_old(now, self.limits.life));
-                // Keep a bucket that sessions still hold, or they would return connections to an unreachable one.
-                Rc::strong_count(bucket) > 1 || !bucket.is_empty()
-            });
+            tokio::select! {
+                _ = ticks.tick() => self.close_expired(),
+                Ok(()) = changes.changed() => {
+                    let before = std::mem::replace(&mut known, topology.load());
+                    self.close_withdrawn(&before, &known);
+                }
+            }
+        }
+    }
+
+    /// Closes the connections that are too old or have been idle too long.
+    fn close_expired(&self) {
+        let now = Instant::now();
+        let mut stale = Vec::new();
+        self.buckets.borrow_mut().retain(|_, bucket| {
+            stale.extend(bucket.take_stale(now, self.limits.idle));
+            stale.extend(bucket.take_old(now, self.limits.life));
+            // Keep a bucket that sessions still hold, or they would return connections to an unreachable one.
+            Rc::strong_count(bucket) > 1 || !bucket.is_empty()
+        });
+    }
+
+    /// Closes the connections of accounts that were dropped or have other rights now. If the same account is created
+    /// again, they would run statements before it has its privileges: only a new login waits for those.
+    fn close_withdrawn(&self, before: &RoutingSnapshot, now: &RoutingSnapshot) {
+        for bucket in self.buckets.borrow().values() {
+            let login = bucket.key.login.as_ref();
+            if login.is_some_and(|it| it.is_withdrawn(before, now)) {
+                bucket.clear(Instant::now());
+            }
         }
     }
 }

@@ -266,12 +266,11 @@ pub(super) fn is_outdated(
     place: &ServerPlace,
     request: &Request,
 ) -> bool {
-    let login = place.bucket.key.login.as_ref();
     state.pins.diagnostics
         && !state.is_bound()
         && state.pins.xa == Xa::None
         && !request.traits.intersects(Traits::ASKS_BACK)
-        && !lease.connection.has_rights_of(login)
+        && !place.bucket.has_login_of(&lease.connection)
 }
 
 /// Switches the session's connection to another `ServerPlace`, such as another schema, on the same server.
@@ -321,6 +320,15 @@ fn refused_database(place: &ServerPlace, user: &str, code: ErrorCode) -> Option<
         }),
         _ => None,
     }
+}
+
+/// Whether the server denies a schema only because its agent has not granted it yet. A successful login does not rule
+/// that out: the password is the same for a keyspace that was created again with other shards, and an account keeps
+/// the password of its previous rights, which may be granted again.
+fn lacks_grant(place: &ServerPlace, code: ErrorCode) -> bool {
+    let wanted = place.bucket.key.login.as_ref().zip(place.schema.as_deref());
+    code == error_code::DATABASE_ACCESS_DENIED
+        && wanted.is_some_and(|(login, schema)| login.is_granted(schema, &place.snapshot))
 }
 
 /// The error for the client when the server refuses a command that sets the session's state.
@@ -407,6 +415,9 @@ async fn checkout(
             Err(AlignError::Replace(error)) => {
                 tracing::debug!(%error, "replacing a stale pooled connection")
             }
+            Err(AlignError::Refused { code, .. }) if lacks_grant(place, code) => {
+                return Ok(Err(Absent::User));
+            }
             Err(AlignError::Refused { code, message }) => {
                 return Err(refused(place, &state.user, code, &message));
             }
@@ -422,7 +433,9 @@ fn connect_failed(
     if let ConnectError::Refused { code, .. } = error
         && let Some(error) = refused_database(place, user, code)
     {
-        return Err(error);
+        return lacks_grant(place, code)
+            .then_some(Absent::User)
+            .ok_or(error);
     }
     let has_account = place.bucket.key.login.is_some();
     let reason = match error {

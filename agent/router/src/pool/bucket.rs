@@ -14,8 +14,9 @@ use tokio::sync::oneshot;
 use tokio::time::Instant;
 use vt_proto::epoch::Epoch;
 use vt_proto::ids::UserName;
+use vt_proto::routing::RoutingSnapshot;
 use vt_proto::topology::Endpoint;
-use vt_proto::user::{User, server_password};
+use vt_proto::user::{Rights, User, server_password};
 use vt_wire::Capabilities;
 
 use super::connection::{Connection, Credentials};
@@ -60,6 +61,30 @@ impl Login {
             user: user.to_owned(),
             password: server_password(shared.password.expose(), user, self.mark).into(),
         }
+    }
+
+    /// Whether the account has privileges in this schema, on a server whose agent has applied `snapshot`.
+    #[must_use]
+    pub fn is_granted(&self, schema: &str, snapshot: &RoutingSnapshot) -> bool {
+        let mut keyspaces = snapshot.keyspaces.iter();
+        keyspaces
+            .find(|it| it.shards.iter().any(|shard| shard.schema == schema))
+            .is_some_and(|it| self.user.rights_within(it.name.as_str()) != Rights::NONE)
+    }
+
+    /// Whether this change of routing makes the agents drop the account, or replace the rights of this login.
+    #[must_use]
+    pub fn is_withdrawn(&self, before: &RoutingSnapshot, now: &RoutingSnapshot) -> bool {
+        let is_in = |snapshot: &RoutingSnapshot| {
+            if self.user.has_account() {
+                let user = snapshot.user(self.user.name.as_str());
+                return user.is_some_and(|it| it.mark() == self.mark);
+            }
+            // A keyspace's account exists as long as its keyspace.
+            let mut keyspaces = self.user.grants.keys().filter_map(|it| it.keyspace());
+            keyspaces.all(|it| snapshot.keyspace(it.as_str()).is_some())
+        };
+        !is_in(now) && is_in(before)
     }
 
     fn identity(&self) -> (u32, &UserName) {
@@ -276,6 +301,8 @@ pub struct Bucket {
         reason = "a connection is large, and moves here and back for each statement"
     )]
     idle: RefCell<Vec<Box<Connection>>>,
+    /// Connections that were opened before this time are not used again.
+    cleared: Cell<Option<Instant>>,
     gauge: Gauge,
 }
 
@@ -287,8 +314,22 @@ impl Bucket {
             key,
             limit,
             idle: RefCell::default(),
+            cleared: Cell::default(),
             gauge,
         })
+    }
+
+    /// Closes the idle connections. Those in use are closed when they come back.
+    pub fn clear(&self, now: Instant) {
+        self.cleared.set(Some(now));
+        while self.take_oldest().is_some() {}
+    }
+
+    /// Whether the connection logged in with this bucket's account as it is now.
+    #[must_use]
+    pub fn has_login_of(&self, connection: &Connection) -> bool {
+        connection.has_rights_of(self.key.login.as_ref())
+            && self.cleared.get().is_none_or(|it| it < connection.opened)
     }
 
     pub fn put(&self, connection: Box<Connection>) {

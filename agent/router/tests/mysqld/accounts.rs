@@ -24,7 +24,8 @@ async fn start() -> (Mysqld, TestRouter) {
     let who =
         "CREATE FUNCTION shop.who() RETURNS TEXT NO SQL RETURN SUBSTRING_INDEX(USER(), '@', 1)";
     server.admin().await.query_drop(who).await.unwrap();
-    let router = TestRouter::start(&server, |_| {});
+    // No connection expires during a test, which would hide that it was not closed for another reason.
+    let router = TestRouter::start(&server, |config| config.pool.idle = config.pool.life);
     let mut snapshot = (*router.topology.load()).clone();
     snapshot.version.revision = Revision(snapshot.version.revision.0 + 1);
     Arc::make_mut(&mut snapshot.replica_sets[0]).knows_users = true;
@@ -78,23 +79,37 @@ async fn a_waiting_statement_runs_with_its_users_newest_rights() {
     assert_eq!(asking.await.unwrap().unwrap().unwrap(), "clerk");
 }
 
-/// Accounts are locked after a restore, and when a user was dropped and is created again.
+/// Accounts are locked after a restore, and when a user was dropped and is created again. They lack a schema when its
+/// keyspace is created again. A pooled connection of the former user would notice neither.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_statement_waits_until_its_users_mysql_account_is_unlocked() {
+async fn a_statement_waits_until_its_users_mysql_account_is_ready() {
     let (server, router) = start().await;
-    router.keep(&[KeptUser::new("clerk", &[("shop", "read,write")])]);
-    make_account(&server, &router, "clerk").await;
     let mut admin = server.admin().await;
-    admin
-        .query_drop("ALTER USER clerk ACCOUNT LOCK")
+    for (damage, repair) in [
+        (
+            "ALTER USER clerk ACCOUNT LOCK",
+            "ALTER USER clerk ACCOUNT UNLOCK",
+        ),
+        (
+            "REVOKE ALL ON shop.* FROM clerk",
+            "GRANT EXECUTE ON shop.* TO clerk",
+        ),
+    ] {
+        router.keep(&[KeptUser::new("clerk", &[("shop", "read,write")])]);
+        make_account(&server, &router, "clerk").await;
+        admin.query_drop(damage).await.unwrap();
+        let asking = ask_early(&router, "clerk").await;
+        admin.query_drop(repair).await.unwrap();
+        assert_eq!(asking.await.unwrap().unwrap().unwrap(), "clerk");
+
+        router.keep(&[]);
+        eventually("the dropped user's connections are closed", async || {
+            let count = "SELECT COUNT(*) FROM information_schema.processlist WHERE user = 'clerk'";
+            admin.query_first(count).await.unwrap() == Some(0)
+        })
         .await
         .unwrap();
-    let asking = ask_early(&router, "clerk").await;
-    admin
-        .query_drop("ALTER USER clerk ACCOUNT UNLOCK")
-        .await
-        .unwrap();
-    assert_eq!(asking.await.unwrap().unwrap().unwrap(), "clerk");
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]
