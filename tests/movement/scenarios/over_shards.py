@@ -35,6 +35,10 @@ def a_new_type_makes_no_duplicates_across_shards(stage: Stage) -> None:
         ("VARBINARY(9)", ("'a'", "'a '"), "'b'", "CHANGE x y CHAR(9) CHARSET utf8mb3"),
         ("DATETIME", ("'2026-01-02 03:00'", "'2026-01-02 04:00'"), "'2026-01-03'", "MODIFY x DATE"),
         ("DECIMAL(5, 2)", ("1.6", "2.4"), "2.5", "MODIFY x INT"),
+        ("DECIMAL(5, 2)", ("1.05", "1.14"), "1.15", "MODIFY x NUMERIC(5, 1)"),
+        ("INT", ("16777216", "16777217"), "16777218", "MODIFY x FLOAT"),
+        ("BIGINT", (str(2**53), str(2**53 + 1)), str(2**53 + 2), "MODIFY x DOUBLE"),
+        ("VARCHAR(9) COLLATE utf8mb4_0900_bin", ("'a'", "'a '"), "'A'", "MODIFY x VARCHAR(9) BINARY"),
     ):
         with cases.case(f"{old}: {clauses}"):
             alter = f"ALTER TABLE t {clauses}"
@@ -49,6 +53,11 @@ def a_new_type_makes_no_duplicates_across_shards(stage: Stage) -> None:
             workflow = stage.alter(name, "t", clauses, (MAIN, SECOND))
             workflow.finish("cancel")
             session.run(alter)
+    for new in ("VARBINARY(9)", "VARCHAR(9) CHARSET binary", "VARCHAR(9) BINARY"):
+        with cases.case(f"values that {new} tells apart"):
+            session.run(DIRECT, "DROP TABLE t", "CREATE TABLE t (id INT PRIMARY KEY, x VARCHAR(9))", "INSERT INTO t VALUES (1, 'a'), (4, 'A')")
+            stage.alter(name, "t", f"MODIFY x {new} UNIQUE", (MAIN, SECOND)).finish("cancel")
+            session.run(f"ALTER TABLE t MODIFY x {new} UNIQUE")
     cases.finish()
 
 

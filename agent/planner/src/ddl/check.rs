@@ -274,7 +274,7 @@ pub(super) fn keeps_values(old: &Column, new: &ColumnDefinition, table_collation
         }
         (ColumnKind::Binary, ColumnKind::Binary) => is_no_shorter,
         (ColumnKind::Decimal | ColumnKind::Named, _) => false,
-        _ => is_same_type && old.size(0) == new.size,
+        _ => is_same_type && (old.size(0), old.size(1)) == (new.size, new.scale),
     }
 }
 

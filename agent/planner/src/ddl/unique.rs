@@ -60,9 +60,12 @@ impl KeyValue {
     }
 
     fn in_collation(mut self, collation: &str) -> Self {
-        // The BINARY attribute tells more values apart, not fewer.
+        // All collations that the BINARY attribute can select treat the same texts as equal.
+        if collation == "BINARY" && !self.column.collation.is_empty() {
+            return self.in_collation("utf8mb4_bin");
+        }
         let Some((charset, rest)) = collation.split_once('_').filter(|it| it.0 != "binary") else {
-            return self;
+            return Self::identical(&self.column);
         };
         if self.column.collation != collation {
             self.sql = format!("CONVERT({} USING {})", self.sql, quoted_name(charset));
@@ -73,6 +76,20 @@ impl KeyValue {
             collation.clone_into(&mut self.column.collation);
         }
         self
+    }
+
+    /// The value in a numeric type with a fraction. `None` for the types that no CAST imitates.
+    fn rounded(self, new: &ColumnDefinition) -> Option<Self> {
+        let (old, scale) = (&self.column, new.scale.unwrap_or(0));
+        Some(match (old.kind, data_type(new).as_str()) {
+            (ColumnKind::Named | ColumnKind::Bit, _) => return None,
+            (ColumnKind::Integer { .. }, "decimal") => self,
+            (ColumnKind::Decimal, "decimal") if old.size(1).unwrap_or(0) <= scale => self,
+            (_, "decimal") => self.cast("decimal", &format!("(65, {scale})")),
+            _ if new.size.is_some() => return None,
+            (ColumnKind::Float, _) => self,
+            (_, floating) => self.cast(floating, ""),
+        })
     }
 
     fn cast(self, data_type: &str, size: &str) -> Self {
@@ -152,7 +169,11 @@ impl Changes {
         key: &UniqueKey,
         primary: &TableVindex,
     ) -> Option<UniqueCheck> {
-        let is_converted = |it: &Column| self.value_after(facts, it) != Some(KeyValue::of(it));
+        let is_converted = |it: &Column| {
+            let still_unique = [KeyValue::of(it), KeyValue::identical(it)];
+            self.value_after(facts, it)
+                .is_none_or(|it| !still_unique.contains(&it))
+        };
         let columns = key.columns.iter();
         let columns = Vec::from_iter(columns.filter_map(|it| facts.column(&it.to_lowercase())));
         // The column of a prefix or an expression is not known.
@@ -194,7 +215,9 @@ impl Changes {
             {
                 same.in_collation(collation)
             }
-            "char" | "varchar" | "varbinary" => same,
+            "char" | "varchar" | "varbinary" | "tinyblob" | "blob" | "mediumblob" | "longblob" => {
+                KeyValue::identical(old)
+            }
             _ if keeps_values(old, new, default) => same,
             "date" => same.cast("date", ""),
             "datetime" | "timestamp" => same.cast("datetime", &digits),
@@ -204,6 +227,7 @@ impl Changes {
                 ColumnKind::Named => return None,
                 _ => same.cast("decimal", "(65)"),
             },
+            "decimal" | "float" | "double" => same.rounded(new)?,
             _ => return None,
         })
     }
@@ -251,11 +275,19 @@ mod tests {
                 Column::described("code", "varchar", "varchar(9)", "utf8mb4_bin", ""),
                 Column::of_type("made", "datetime", "datetime"),
                 Column::of_type("n", "int", "int"),
+                Column::of_type("price", "decimal", "decimal(9,2)"),
+                Column::described("name", "varchar", "varchar(9)", "latin1_swedish_ci", ""),
             ],
             collation: "utf8mb4_bin".to_owned(),
             ..TableFacts::default()
         };
-        let parts = [("a", "code"), ("b", "id"), ("b", "code"), ("c", "made")];
+        let parts = [
+            ("a", "code"),
+            ("b", "id"),
+            ("b", "code"),
+            ("c", "made"),
+            ("d", "price"),
+        ];
         let keys = Keys::of_rows(parts.map(|it| (it.0.to_owned(), it.1.to_owned())));
         let folded = "CONVERT(code USING utf8mb4) COLLATE utf8mb4_0900_ai_ci";
         for (clauses, expected) in [
@@ -275,10 +307,26 @@ mod tests {
             ("MODIFY n INT2 UNIQUE", "n"),
             ("MODIFY code MIDDLEINT", "CAST(code AS decimal(65))"),
             ("MODIFY code CHARACTER(9) CHARSET utf8mb4", folded),
-            ("MODIFY n DECIMAL(9, 2) UNIQUE", "n warning"),
+            ("MODIFY n DECIMAL(9, 2) UNIQUE", "n"),
+            ("MODIFY n BIT(9) UNIQUE", "n warning"),
+            ("MODIFY price DECIMAL(12, 3)", ""),
+            (
+                "MODIFY price NUMERIC(9, 1)",
+                "CAST(price AS decimal(65, 1))",
+            ),
+            ("MODIFY price DEC", "CAST(price AS decimal(65, 0))"),
+            ("MODIFY price FLOAT", "CAST(price AS float)"),
+            ("MODIFY price DOUBLE PRECISION(9, 1)", "warning"),
+            ("MODIFY code VARBINARY(9)", ""),
+            ("MODIFY name VARBINARY(9) UNIQUE", "CAST(name AS binary)"),
+            ("MODIFY name VARCHAR(9) BYTE UNIQUE", "CAST(name AS binary)"),
+            (
+                "MODIFY name VARCHAR(9) BINARY UNIQUE",
+                "CONVERT(name USING utf8mb4) COLLATE utf8mb4_bin",
+            ),
             (
                 "MODIFY code BLOB, ADD UNIQUE (n, code(2))",
-                "n CAST(code AS binary) warning warning",
+                "n LEFT(CAST(code AS binary), 2)",
             ),
             ("ADD UNIQUE (n, id), ADD x INT UNIQUE", ""),
             ("ADD x INT NOT NULL UNIQUE", "warning"),

@@ -31,6 +31,8 @@ pub struct ColumnDefinition {
     /// The first word of the column's type, as written.
     pub type_name: String,
     pub size: Option<usize>,
+    /// The digits after the point, as in `DECIMAL(9, 2)`.
+    pub scale: Option<usize>,
     pub is_unsigned: bool,
     pub encoding: Encoding,
     /// The first token of the default, with its arguments if it is a call.
@@ -146,10 +148,12 @@ impl ColumnDefinition {
             let is_call = value.items.first()?.kind == TokenKind::Word && value.symbol(1) == b'(';
             Some(value.part(0..value.after(usize::from(is_call))).span())
         });
+        let type_end = 1 + usize::from(words.is(2, "PRECISION"));
         let is_serial = words.is(1, "SERIAL") || find("SERIAL").is_some();
         Some(Box::new(Self {
             type_name: String::from_utf8_lossy(&words.name(1)).into_owned(),
-            size: size_after(words, 1),
+            size: size_after(words, type_end),
+            scale: scale_after(words, type_end),
             is_unsigned: find("UNSIGNED ZEROFILL").is_some(),
             encoding: Encoding::of_column(attributes),
             default,
@@ -224,4 +228,10 @@ fn column_names(words: Words<'_>) -> Vec<String> {
 fn size_after(words: Words<'_>, at: usize) -> Option<usize> {
     let size = words.lowercase(at + 2).parse().ok();
     size.filter(|_| words.symbol(at + 1) == b'(')
+}
+
+/// The second number in `name(10, 2)`.
+fn scale_after(words: Words<'_>, at: usize) -> Option<usize> {
+    size_after(words, at).filter(|_| words.symbol(at + 3) == b',')?;
+    words.lowercase(at + 4).parse().ok()
 }
