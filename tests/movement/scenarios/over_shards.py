@@ -39,6 +39,9 @@ def a_new_type_makes_no_duplicates_across_shards(stage: Stage) -> None:
         ("INT", ("16777216", "16777217"), "16777218", "MODIFY x FLOAT"),
         ("BIGINT", (str(2**53), str(2**53 + 1)), str(2**53 + 2), "MODIFY x DOUBLE"),
         ("VARCHAR(9) COLLATE utf8mb4_0900_bin", ("'a'", "'a '"), "'A'", "MODIFY x VARCHAR(9) BINARY"),
+        ("DOUBLE", ("2.5", "2"), "3", "MODIFY x INT"),
+        ("VARCHAR(9)", ("'a'", "'a '"), "'b'", "MODIFY x CHAR(9)"),
+        ("VARCHAR(9)", ("'ab'", "'ab '"), "'b'", "MODIFY x VARCHAR(2)"),
     ):
         with cases.case(f"{old}: {clauses}"):
             alter = f"ALTER TABLE t {clauses}"
@@ -53,7 +56,14 @@ def a_new_type_makes_no_duplicates_across_shards(stage: Stage) -> None:
             workflow = stage.alter(name, "t", clauses, (MAIN, SECOND))
             workflow.finish("cancel")
             session.run(alter)
-    for new in ("VARBINARY(9)", "VARCHAR(9) CHARSET binary", "VARCHAR(9) BINARY"):
+    lenient = stage.application(name)
+    lenient.run(DIRECT, "SET sql_mode = ''")
+    for new in ("TINYINT", "DECIMAL(3, 2)", "FLOAT UNSIGNED", "VARBINARY(2)"):
+        with cases.case(f"values that do not fit into {new}"):
+            lenient.run("DROP TABLE t", "CREATE TABLE t (id INT PRIMARY KEY, x VARCHAR(9) UNIQUE)", "INSERT INTO t VALUES (1, -200), (4, -201)")
+            with fails("1062"):
+                lenient.run(f"ALTER TABLE t MODIFY x {new}")
+    for new in ("VARBINARY(9)", "VARCHAR(9) CHARSET binary", "VARCHAR(9) BINARY", "VARCHAR(9) BINARY COLLATE utf8mb4_general_ci"):
         with cases.case(f"values that {new} tells apart"):
             session.run(DIRECT, "DROP TABLE t", "CREATE TABLE t (id INT PRIMARY KEY, x VARCHAR(9))", "INSERT INTO t VALUES (1, 'a'), (4, 'A')")
             stage.alter(name, "t", f"MODIFY x {new} UNIQUE", (MAIN, SECOND)).finish("cancel")

@@ -247,14 +247,16 @@ impl Changes {
 
 /// The collation that COLLATE names, or the default one of a character set.
 pub(super) fn collation(encoding: &Encoding) -> Option<String> {
-    if let Some(collation) = &encoding.collation {
-        return Some(collation.lowercase());
+    let named = encoding.collation.as_ref().map(|it| it.lowercase());
+    let charset = encoding.charset.as_ref().map(|it| it.lowercase());
+    if let Some(collation) = named.filter(|it| !encoding.is_binary || it.contains("bin")) {
+        return Some(collation);
     }
     // The BINARY attribute selects a `_bin` collation, whose character set need not be named here.
-    if encoding.is_binary {
+    if encoding.is_binary && charset.as_deref() != Some("binary") {
         return Some("BINARY".to_owned());
     }
-    Some(match encoding.charset.as_ref()?.lowercase().as_str() {
+    Some(match charset?.as_str() {
         "utf8mb4" => "utf8mb4_0900_ai_ci".to_owned(),
         "latin1" => "latin1_swedish_ci".to_owned(),
         other => format!("{other}_general_ci"),

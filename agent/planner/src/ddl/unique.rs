@@ -78,18 +78,66 @@ impl KeyValue {
         self
     }
 
-    /// The value in a numeric type with a fraction. `None` for the types that no CAST imitates.
-    fn rounded(self, new: &ColumnDefinition) -> Option<Self> {
-        let (old, scale) = (&self.column, new.scale.unwrap_or(0));
-        Some(match (old.kind, data_type(new).as_str()) {
-            (ColumnKind::Named | ColumnKind::Bit, _) => return None,
-            (ColumnKind::Integer { .. }, "decimal") => self,
-            (ColumnKind::Decimal, "decimal") if old.size(1).unwrap_or(0) <= scale => self,
-            (_, "decimal") => self.cast("decimal", &format!("(65, {scale})")),
+    /// The value in a string type. Even strict mode cuts off spaces that do not fit, and CHAR keeps none at the end.
+    fn in_string(self, new: &ColumnDefinition, collation: &str) -> Option<Self> {
+        let old = self.column.clone();
+        let (is_fixed, is_text) = (data_type(new) == "char", !old.collation.is_empty());
+        let is_bytes = matches!(old.kind, ColumnKind::Binary | ColumnKind::FixedBinary(_));
+        if matches!(old.kind, ColumnKind::Float | ColumnKind::Double)
+            || is_fixed && collation.starts_with("binary")
+            || is_bytes && collation == "BINARY"
+        {
+            return None;
+        } else if !is_text && !is_bytes {
+            return Some(self);
+        }
+        let mut value = self.in_collation(collation);
+        let length = new
+            .size
+            .filter(|_| is_fixed || data_type(new).starts_with("var"));
+        if let Some(length) = length.filter(|new| old.size(0).is_none_or(|old| old > *new)) {
+            value.sql = format!("LEFT({}, {length})", value.sql);
+        }
+        if is_fixed && old.kind != ColumnKind::FixedText && collation.contains("_0900_") {
+            value.sql = format!("RTRIM({})", value.sql);
+        }
+        Some(value)
+    }
+
+    /// The value in a numeric type. Without strict mode, one that does not fit becomes the nearest that does.
+    fn in_number(mut self, new: &ColumnDefinition) -> Option<Self> {
+        let (old, name) = (self.column.clone(), data_type(new));
+        let (digits, scale) = (new.size.unwrap_or(10), new.scale.unwrap_or(0));
+        let is_unsigned = new.is_unsigned || new.type_name.eq_ignore_ascii_case("serial");
+        let kind = Column::of_type("", &name, if is_unsigned { "unsigned" } else { "" }).kind;
+        let is_wider = old
+            .size(0)
+            .zip(old.size(1))
+            .is_some_and(|(old_digits, old_scale)| {
+                old_scale <= scale && (old_digits - old_scale).saturating_add(scale) <= digits
+            });
+        let mut value = match (old.kind, kind) {
+            (ColumnKind::Named | ColumnKind::Bit | ColumnKind::Time | ColumnKind::DateTime, _) => {
+                return None;
+            }
+            (ColumnKind::Decimal, ColumnKind::Decimal) if is_wider => self,
+            (_, ColumnKind::Decimal) => self.cast("decimal", &format!("({digits}, {scale})")),
+            (ColumnKind::Float | ColumnKind::Double, ColumnKind::Integer { .. }) => {
+                // Like the conversion, and unlike CAST, this rounds a half to the even number.
+                self.sql = format!("ROUND({})", self.sql);
+                self.cast("decimal", "(65)")
+            }
+            (_, ColumnKind::Integer { .. }) => self.cast("decimal", "(65)"),
             _ if new.size.is_some() => return None,
             (ColumnKind::Float, _) => self,
-            (_, floating) => self.cast(floating, ""),
-        })
+            _ => self.cast(&name, ""),
+        };
+        if let ColumnKind::Integer { min, max } = kind {
+            value.sql = format!("LEAST(GREATEST({}, {min}), {max})", value.sql);
+        } else if is_unsigned && !old.definition.contains("unsigned") {
+            value.sql = format!("GREATEST({}, 0)", value.sql);
+        }
+        Some(value)
     }
 
     fn cast(self, data_type: &str, size: &str) -> Self {
@@ -206,28 +254,20 @@ impl Changes {
         let default = self.collation.as_ref().unwrap_or(&facts.collation);
         let named = self.converts_to.clone().or(collation(&new.encoding));
         let collation = named.as_ref().unwrap_or(default);
-        let is_integer = |kind| matches!(kind, ColumnKind::Integer { .. });
-        let is_bytes = matches!(old.kind, ColumnKind::Binary | ColumnKind::FixedBinary(_));
         let digits = format!("({})", new.size.unwrap_or(0));
         Some(match data_type(new).as_str() {
-            "char" | "varchar" | "tinytext" | "text" | "mediumtext" | "longtext"
-                if is_text || is_bytes =>
-            {
-                same.in_collation(collation)
+            "char" | "varchar" | "tinytext" | "text" | "mediumtext" | "longtext" => {
+                same.in_string(new, collation)?
             }
-            "char" | "varchar" | "varbinary" | "tinyblob" | "blob" | "mediumblob" | "longblob" => {
-                KeyValue::identical(old)
+            "varbinary" | "tinyblob" | "blob" | "mediumblob" | "longblob" => {
+                same.in_string(new, "binary")?
             }
             _ if keeps_values(old, new, default) => same,
             "date" => same.cast("date", ""),
             "datetime" | "timestamp" => same.cast("datetime", &digits),
             "time" => same.cast("time", &digits),
-            "tinyint" | "smallint" | "mediumint" | "int" | "bigint" => match old.kind {
-                kind if is_integer(kind) => same,
-                ColumnKind::Named => return None,
-                _ => same.cast("decimal", "(65)"),
-            },
-            "decimal" | "float" | "double" => same.rounded(new)?,
+            "tinyint" | "smallint" | "mediumint" | "int" | "bigint" | "decimal" | "float"
+            | "double" => same.in_number(new)?,
             _ => return None,
         })
     }
@@ -259,8 +299,7 @@ mod tests {
 
     use super::*;
 
-    #[test]
-    fn a_unique_key_is_searched_with_the_values_that_it_will_have() {
+    fn check(clauses: &str, expected: &str) {
         let vschema = r#"{"sharded": true, "vindexes": {"hash": {"type": "hash"}},
             "tables": {"t": {"column_vindexes": [{"column": "id", "name": "hash"}]}}}"#;
         let vschema = Keyspace::parse(vschema)
@@ -289,13 +328,30 @@ mod tests {
             ("d", "price"),
         ];
         let keys = Keys::of_rows(parts.map(|it| (it.0.to_owned(), it.1.to_owned())));
+        let sql = format!("ALTER TABLE t {clauses}");
+        let changes = Changes::read(sql.as_bytes(), &LexOptions::default());
+        let checks = changes.unique_checks(&facts, &keys, primary);
+        let shown = checks.into_iter().flat_map(|check| match check {
+            UniqueCheck::Search(key) => Vec::from_iter(key.into_iter().map(|it| it.sql)),
+            UniqueCheck::Warn(_) => vec!["warning".to_owned()],
+        });
+        let shown = Vec::from_iter(shown).join(" ").replace('`', "");
+        assert_eq!(shown, expected, "{clauses}");
+        assert!(changes.affects_unique_keys(), "{clauses}");
+    }
+
+    #[test]
+    fn a_unique_key_is_searched_with_the_values_that_it_will_have() {
         let folded = "CONVERT(code USING utf8mb4) COLLATE utf8mb4_0900_ai_ci";
         for (clauses, expected) in [
             ("MODIFY code VARCHAR(20), MODIFY n CHAR(9)", ""),
-            ("CHANGE code c CHAR(9) CHARSET utf8mb4", folded),
+            ("CHANGE code c VARCHAR(9) CHARSET utf8mb4", folded),
             ("CONVERT TO CHARACTER SET utf8mb4", folded),
             ("CONVERT TO CHARACTER SET gbk", "CONVERT(code USING gbk)"),
-            ("MODIFY code INT", "CAST(code AS decimal(65))"),
+            (
+                "MODIFY code TINYINT",
+                "LEAST(GREATEST(CAST(code AS decimal(65)), -128), 127)",
+            ),
             ("MODIFY made DATE", "CAST(made AS date)"),
             ("MODIFY made YEAR", "warning"),
             ("MODIFY made DATE, DROP KEY c", "warning"),
@@ -303,18 +359,24 @@ mod tests {
                 "CHANGE n m BIGINT, ADD UNIQUE (m, code(2))",
                 "n LEFT(code, 2)",
             ),
-            ("MODIFY n SERIAL", "n"),
-            ("MODIFY n INT2 UNIQUE", "n"),
-            ("MODIFY code MIDDLEINT", "CAST(code AS decimal(65))"),
-            ("MODIFY code CHARACTER(9) CHARSET utf8mb4", folded),
-            ("MODIFY n DECIMAL(9, 2) UNIQUE", "n"),
+            (
+                "MODIFY n SERIAL",
+                "LEAST(GREATEST(CAST(n AS decimal(65)), 0), 18446744073709551615)",
+            ),
+            ("MODIFY n INT8 UNIQUE", "n"),
+            (
+                "MODIFY code MIDDLEINT",
+                "LEAST(GREATEST(CAST(code AS decimal(65)), -8388608), 8388607)",
+            ),
+            (
+                "MODIFY code CHARACTER(2) CHARSET utf8mb4",
+                &format!("RTRIM(LEFT({folded}, 2))"),
+            ),
+            ("MODIFY n DECIMAL(9, 2) UNIQUE", "CAST(n AS decimal(9, 2))"),
             ("MODIFY n BIT(9) UNIQUE", "n warning"),
             ("MODIFY price DECIMAL(12, 3)", ""),
-            (
-                "MODIFY price NUMERIC(9, 1)",
-                "CAST(price AS decimal(65, 1))",
-            ),
-            ("MODIFY price DEC", "CAST(price AS decimal(65, 0))"),
+            ("MODIFY price NUMERIC(9, 1)", "CAST(price AS decimal(9, 1))"),
+            ("MODIFY price DEC", "CAST(price AS decimal(10, 0))"),
             ("MODIFY price FLOAT", "CAST(price AS float)"),
             ("MODIFY price DOUBLE PRECISION(9, 1)", "warning"),
             ("MODIFY code VARBINARY(9)", ""),
@@ -331,16 +393,7 @@ mod tests {
             ("ADD UNIQUE (n, id), ADD x INT UNIQUE", ""),
             ("ADD x INT NOT NULL UNIQUE", "warning"),
         ] {
-            let sql = format!("ALTER TABLE t {clauses}");
-            let changes = Changes::read(sql.as_bytes(), &LexOptions::default());
-            let checks = changes.unique_checks(&facts, &keys, primary);
-            let shown = checks.into_iter().flat_map(|check| match check {
-                UniqueCheck::Search(key) => Vec::from_iter(key.into_iter().map(|it| it.sql)),
-                UniqueCheck::Warn(_) => vec!["warning".to_owned()],
-            });
-            let shown = Vec::from_iter(shown).join(" ").replace('`', "");
-            assert_eq!(shown, expected, "{clauses}");
-            assert!(changes.affects_unique_keys(), "{clauses}");
+            check(clauses, expected);
         }
     }
 }
