@@ -1,5 +1,7 @@
 //! Prepares a table's definition for creating a copy of the table on another server.
 
+use std::{fmt::Display, ops::Range};
+
 use vt_client::{Connection, QUERY_TIME_MAX};
 use vt_sql::base_table::NOT_A_VIEW;
 use vt_sql::value::hex;
@@ -49,26 +51,65 @@ pub async fn read(
         let exact = format!("{name}{}({members})", column.kind);
         definition.splice(at..at + shown.len(), exact.into_bytes());
     }
-    for column in columns.iter().filter(|it| it.kind == "timestamp") {
-        if let Some(end) = end_of_default_time(&definition, &column.name) {
-            definition.splice(end..end, *b"+00:00");
-        }
+    for column in columns {
+        let Some(place) = constant_default(&definition, &column.name) else {
+            continue;
+        };
+        let (shown, sql) = (
+            &definition[place.clone()],
+            default_query(table, &column.name, &column.kind),
+        );
+        let exact = match &column.kind[..] {
+            "timestamp" if !shown.starts_with(b"'0000") => {
+                [&shown[..shown.len() - 1], b"+00:00'"].concat()
+            }
+            "char" | "varchar" if shown.is_ascii() => continue,
+            // MySQL shows six digits of a FLOAT, and text in UTF-8, for which a character set may have several codes.
+            "float" | "char" | "varchar" => {
+                let rows = server.query(&sql, QUERY_TIME_MAX).await?;
+                rows.into_iter()
+                    .flatten()
+                    .flatten()
+                    .next()
+                    .ok_or_else(unreadable)?
+                    .to_vec()
+            }
+            _ => continue,
+        };
+        definition.splice(place, exact);
     }
     Ok(definition)
 }
 
-/// The position of the closing quote of a TIMESTAMP column's default, if that is a constant other than the zero date.
-fn end_of_default_time(definition: &[u8], column: &str) -> Option<usize> {
+/// A query for the constant default of a FLOAT or string column, as an exact literal. The derived table gives even an
+/// empty table a row, in which DEFAULT() is not NULL.
+pub fn default_query(table: &impl Display, column: &str, data_type: &str) -> String {
+    let literal = match data_type {
+        "float" => "CAST(DEFAULT(c) AS DOUBLE)",
+        _ => "CONCAT('0x', HEX(DEFAULT(c)))",
+    };
+    format!(
+        "SELECT {literal} FROM (SELECT t.{} AS c FROM (SELECT 1) AS one LEFT JOIN {table} AS t {NOT_A_VIEW} ON FALSE LIMIT 1) AS d",
+        quoted_name(column)
+    )
+}
+
+/// The place of a column's default with its quotes, if that is a constant.
+fn constant_default(definition: &[u8], column: &str) -> Option<Range<usize>> {
     let after = |from: usize, text: &str| {
         let mut windows = definition[from..].windows(text.len());
         Some(from + windows.position(|it| it == text.as_bytes())? + text.len())
     };
-    let kind = after(0, &format!("\n  {} timestamp", quoted_name(column)))?;
+    let kind = after(0, &format!("\n  {} ", quoted_name(column)))?;
     // The default is the first string of its line.
     let start = after(kind, "'").filter(|it| Some(*it) < after(kind, "\n"))?;
-    let is_default = definition[..start].ends_with(b" DEFAULT '");
-    let is_zero = definition[start..].starts_with(b"0000");
-    (is_default && !is_zero).then_some(after(start, "'")? - 1)
+    let mut end = after(start, "'")?;
+    while definition.get(end) == Some(&b'\'') {
+        end = after(end + 1, "'")?;
+    }
+    definition[..start]
+        .ends_with(b" DEFAULT '")
+        .then_some(start - 1..end)
 }
 
 /// The members of an ENUM or SET as literals. Their exact bytes can only be read from rows that contain them.
@@ -120,19 +161,22 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_constant_default_gets_a_time_zone() {
+    fn only_a_constant_default_is_found() {
         for (rest, wanted) in [
-            ("NULL DEFAULT '2020-01-01 00:00:00'", true),
-            ("NOT NULL NOT SECONDARY DEFAULT '2020-01-01 00:00:00'", true),
-            ("NOT NULL DEFAULT '0000-00-00 00:00:00'", false),
-            ("NULL DEFAULT NULL COMMENT 'x DEFAULT ''1'' y'", false),
-            ("NULL DEFAULT (_latin1'2020-01-01 00:00:00')", false),
-            ("NOT NULL", false),
+            ("timestamp NULL DEFAULT '2020-01-01'", "'2020-01-01'"),
+            ("float NOT NULL NOT SECONDARY DEFAULT '1.5'", "'1.5'"),
+            ("char(9) DEFAULT '''é''' COMMENT 'x'", "'''é'''"),
+            ("char(9) DEFAULT ''", "''"),
+            (
+                "timestamp NULL DEFAULT NULL COMMENT 'x DEFAULT ''1'' y'",
+                "",
+            ),
+            ("timestamp NULL DEFAULT (_latin1'2020-01-01 00:00:00')", ""),
+            ("timestamp NOT NULL", ""),
         ] {
-            let head = format!(" (\n  `t's` timestamp {rest}");
-            let definition = format!("{head},\n  `u` date DEFAULT '2020-01-01'\n)");
-            let found = end_of_default_time(definition.as_bytes(), "t's");
-            assert_eq!(found, wanted.then_some(head.len() - 1), "{rest}");
+            let definition = format!(" (\n  `t's` {rest},\n  `u` date DEFAULT '2020-01-01'\n)");
+            let found = constant_default(definition.as_bytes(), "t's");
+            assert_eq!(&definition[found.unwrap_or_default()], wanted, "{rest}");
         }
     }
 }

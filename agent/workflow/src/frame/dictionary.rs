@@ -1,5 +1,6 @@
 //! Reads definitions and sizes of tables from the server, and creates empty copies of them.
 
+use vt_backup::definition::default_query;
 use vt_planner::sharding::{COUNTER_TABLE, Column};
 use vt_proto::workflow::SCHEMA_PREFIX;
 use vt_sql::{LexOptions, ddl::DdlStatement};
@@ -231,6 +232,30 @@ impl Session {
                 return Err(Error::Stop(format!(
                     "the default of {}.{column} lies in the hour that repeats when daylight saving time ends, and a copy \
                      would shift it; first choose another, with ALTER COLUMN ... SET DEFAULT ..., ALGORITHM=INSTANT",
+                    name.table
+                )));
+            }
+        }
+        Ok(())
+    }
+
+    /// Fails if DDL would round a FLOAT's default. Any ALTER TABLE, and CREATE TABLE ... LIKE, keeps only six digits.
+    pub async fn check_float_defaults(&mut self, name: &Name) -> Result<()> {
+        let sql = format!(
+            "SELECT column_name, column_default FROM information_schema.columns WHERE {} AND data_type = 'float' \
+             AND column_default IS NOT NULL AND extra NOT LIKE '%GENERATED%'",
+            is_named(name)
+        );
+        let float = |text: &str| text.parse::<f64>().ok().map(|it| it as f32);
+        for [column, shown] in self.texts(&sql).await? {
+            let exact = self
+                .column(&default_query(name, &column, "float"))
+                .await?
+                .concat();
+            if float(&exact) != float(&shown) {
+                return Err(Error::Stop(format!(
+                    "MySQL would round the default of the FLOAT column {}.{column} from {exact} to {shown}; first \
+                     choose one with at most six digits, with ALTER COLUMN ... SET DEFAULT, or make it a DOUBLE",
                     name.table
                 )));
             }

@@ -271,6 +271,7 @@ pub async fn create_shards(session: &mut Session, job: &Job, extent: Extent) -> 
             session.constraints(source).await?,
         );
         let [flow, _] = inventory.layouts.flows(&table).map_err(Error::Stop)?;
+        session.check_float_defaults(source).await?;
         for shard in shards {
             session
                 .create_like(id, &Name::new(shard, &table.name), source, &constraints)

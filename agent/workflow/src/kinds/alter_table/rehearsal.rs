@@ -167,9 +167,9 @@ impl Rehearsal<'_> {
             }
         }
         for table in ties.children() {
-            session
-                .check_time_defaults(&Name::new(self.copies.home, &table))
-                .await?;
+            let child = Name::new(self.copies.home, &table);
+            session.check_time_defaults(&child).await?;
+            session.check_float_defaults(&child).await?;
         }
         for table in ties.tables.iter().filter(|_| ties.matter()) {
             let [old, new] = [self.copies.home, self.copies.schema].map(|it| Name::new(it, table));

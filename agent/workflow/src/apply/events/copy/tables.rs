@@ -81,8 +81,9 @@ impl ShardCopier<'_> {
                 .await?;
             // Only such a table is altered afterwards, to set its counter.
             if String::from_utf8_lossy(&definition).contains(" AUTO_INCREMENT") {
-                own.check_time_defaults(&Name::new(schema, &table.name))
-                    .await?;
+                let copy = Name::new(schema, &table.name);
+                own.check_time_defaults(&copy).await?;
+                own.check_float_defaults(&copy).await?;
             }
         }
         Ok(())

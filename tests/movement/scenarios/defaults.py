@@ -1,0 +1,46 @@
+"""Defaults that SHOW CREATE TABLE does not show exactly."""
+
+from ..cluster import MAIN, SECOND
+from ..copies import back_up
+from ..expect import Cases, Failure, contains, equal
+from ..stage import Stage, scenario, vschema_of
+from .restores import now, restored
+
+
+@scenario(265)
+def a_copy_keeps_a_default_exactly_or_is_refused(stage: Stage) -> None:
+    cases, name = Cases(), stage.keyspace()
+    stage.application(name).run(
+        "CREATE TABLE t (id INT PRIMARY KEY, f FLOAT NOT NULL DEFAULT 1234567, g FLOAT(9, 2) DEFAULT -0.1, z FLOAT ZEROFILL DEFAULT 1e-30, "
+        "j CHAR(2) CHARSET cp932 DEFAULT x'8790', q VARCHAR(9) CHARSET utf16 DEFAULT 'é''\\\\', u CHAR(9) DEFAULT 'é')",
+        "INSERT INTO t (id) VALUES (1)",
+    )
+    defaults = "SELECT DEFAULT(f) + 0e0, DEFAULT(g) + 0e0, DEFAULT(z) + 0e0, HEX(DEFAULT(j)), DEFAULT(q), DEFAULT(u) FROM t"
+    wanted = stage.application(name).rows(defaults)
+    with cases.case("a restore"):
+        back_up(stage.cluster, MAIN)
+        equal(stage.application(restored(stage, name, f"--to={now()}")).rows(defaults), wanted, "the defaults")
+    with cases.case("a move"):
+        stage.move(name, SECOND, "--method=copy").do("switch")
+        equal(stage.application(name).rows(defaults), wanted, "the defaults")
+    starts = {
+        "a change of the parent": lambda name: stage.alter(name, "parent", "ENGINE = InnoDB"),
+        "a sharding": lambda name: stage.shard(name, vschema_of(parent=("id", "xxhash"), t=("parent", "xxhash"))),
+        "a move with a counter": lambda name: stage.move(name, SECOND, "--method=copy"),
+    }
+    for what, start in starts.items():
+        for default, outcome in (("1234567", "would round the default"), ("0.1", "ready")):
+            stage.end_workflows()
+            name = stage.keyspace()
+            stage.application(name).run(
+                "CREATE TABLE parent (id INT PRIMARY KEY)",
+                f"CREATE TABLE t (id INT AUTO_INCREMENT PRIMARY KEY, parent INT, f FLOAT NOT NULL DEFAULT {default}, "
+                "g FLOAT(12, 2) DEFAULT 1234567.1, z FLOAT ZEROFILL DEFAULT 0.3, FOREIGN KEY (parent) REFERENCES parent (id))",
+            )
+            with cases.case(f"{what}, default {default}"):
+                try:
+                    found = start(name).wait("stopped", "ready")["error"] or "ready"
+                except Failure as refusal:
+                    found = str(refusal)
+                contains(found, outcome)
+    cases.finish()
