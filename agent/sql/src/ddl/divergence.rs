@@ -28,7 +28,42 @@ pub struct Divergence {
     session: Option<String>,
     definition: Option<String>,
     row: Option<String>,
+    /// A column that another table's foreign key must refer to. The table then need not have rows.
+    referenced: Option<String>,
     reason: String,
+}
+
+/// The condition on a row of `information_schema.columns` under which a clause may rebuild the table in place, or add
+/// or drop a column. `None` if it never does.
+fn rebuild_condition(action: &Action, words: Words<'_>) -> Option<String> {
+    let has = |wanted: &str| words.outermost().any(|at| words.is_any(at, wanted));
+    match action {
+        Action::RenameColumn(..)
+        | Action::RenameIndex
+        | Action::RenameTable(_)
+        | Action::DropForeignKey(_)
+        | Action::Algorithm(_)
+        | Action::Lock => None,
+        Action::Other if words.is(0, "ALTER") => None,
+        Action::Add(_) | Action::DropKey
+            if action.columns().is_empty() && !has("PRIMARY FULLTEXT") =>
+        {
+            None
+        }
+        Action::Redefine(from, to) if !has("FIRST AFTER PRIMARY") => {
+            let name = from.as_ref().unwrap_or(&to.name).lowercase();
+            let is_nullable = if has("NOT") || to.is_numbered {
+                "NO"
+            } else {
+                "YES"
+            };
+            Some(format!(
+                "column_name = {} AND column_key <> 'PRI' AND is_nullable <> '{is_nullable}'",
+                string("utf8mb4", name.as_bytes())
+            ))
+        }
+        _ => Some("TRUE".to_owned()),
+    }
 }
 
 impl Divergence {
@@ -59,6 +94,9 @@ impl Divergence {
             for clause in &statement.clauses {
                 found.extend(base.of_numbers(&clause.action, is_copy));
                 found.extend(base.of_expressions(words.within(clause.span)));
+            }
+            if !base.is_deferred {
+                found.extend(base.of_renamed_columns(&statement));
             }
         }
         found.retain(|it| !it.is_deferred || it.session.is_none() && it.definition.is_none());
@@ -95,6 +133,35 @@ impl Divergence {
             ..own.clone()
         };
         vec![own, first_id]
+    }
+
+    /// If one statement renames a referenced column and rebuilds its table, InnoDB forgets the foreign key until the
+    /// server restarts. Each server then stops cascading for another length of time.
+    fn of_renamed_columns(&self, statement: &DdlStatement<'_>) -> Vec<Self> {
+        let clauses = statement.clauses.iter();
+        let conditions = Vec::from_iter(
+            clauses
+                .filter_map(|it| rebuild_condition(&it.action, statement.words().within(it.span))),
+        );
+        if conditions.is_empty() {
+            return Vec::new();
+        }
+        let renamed = statement.actions().filter_map(|action| match action {
+            Action::RenameColumn(from, to) => Some((from, to)),
+            Action::Redefine(Some(from), to) => Some((from, &to.name)),
+            _ => None,
+        });
+        let renamed = renamed.filter(|(from, to)| from.bytes != to.bytes);
+        Vec::from_iter(renamed.map(|(from, _)| Self {
+            definition: Some(format!("SUM({}) > 0", conditions.join(" OR "))),
+            referenced: Some(from.lowercase()),
+            reason: format!(
+                "MySQL would ignore the foreign keys that refer to column {} until each server restarts. \
+                 Rename it in a statement of its own, with RENAME COLUMN",
+                from.lowercase()
+            ),
+            ..self.clone()
+        }))
     }
 
     fn of_expressions(&self, words: Words<'_>) -> Vec<Self> {
@@ -137,6 +204,10 @@ impl Divergence {
         self.session.is_some() && self.definition.is_some()
     }
 
+    pub fn breaks_foreign_key(&self) -> bool {
+        self.referenced.is_some()
+    }
+
     /// The query for the session condition. It must run in the session that sends the statement.
     pub fn session_query(&self) -> Option<String> {
         Some(format!(
@@ -150,19 +221,26 @@ impl Divergence {
         if self.is_deferred {
             return Vec::new();
         }
+        let text = |name: &str| string("utf8mb4", name.as_bytes());
+        let (schema_text, table_text) = (text(schema), text(&self.table));
         let definition = self.definition.iter().map(|condition| {
-            let [schema, table] = [schema, self.table.as_str()].map(|it| string("utf8mb4", it.as_bytes()));
-            format!("SELECT COUNT(*) FROM information_schema.columns WHERE table_schema = {schema} AND table_name = {table} HAVING {condition} LIMIT 1")
+            format!("SELECT COUNT(*) FROM information_schema.columns WHERE table_schema = {schema_text} AND table_name = {table_text} HAVING {condition} LIMIT 1")
         });
-        let (table, row) = (
-            quoted_name(&self.table),
-            self.row.as_deref().unwrap_or("TRUE"),
-        );
-        let rows = format!(
-            "SELECT 1 FROM {}.{table} WHERE {row} LIMIT 1",
-            quoted_name(schema)
-        );
-        definition.chain([rows]).collect()
+        let last = match &self.referenced {
+            Some(column) => format!(
+                "SELECT 1 FROM information_schema.key_column_usage WHERE referenced_table_schema = {schema_text} \
+                 AND referenced_table_name = {table_text} AND referenced_column_name = {} \
+                 AND NOT (table_schema = {schema_text} AND table_name = {table_text}) LIMIT 1",
+                text(column)
+            ),
+            None => format!(
+                "SELECT 1 FROM {}.{} WHERE {} LIMIT 1",
+                quoted_name(schema),
+                quoted_name(&self.table),
+                self.row.as_deref().unwrap_or("TRUE")
+            ),
+        };
+        definition.chain([last]).collect()
     }
 
     /// The errors for an unknown schema, column or table. The ALTER itself will then fail too.
@@ -204,10 +282,15 @@ mod tests {
                 None,
             ),
             (
-                "CHANGE a serial INT COMMENT 'AUTO_INCREMENT', AUTO_INCREMENT = 5",
+                "CHANGE serial serial INT COMMENT 'AUTO_INCREMENT', AUTO_INCREMENT = 5",
                 None,
             ),
             ("ADD (", None),
+            ("RENAME COLUMN a TO b, ADD c INT", Some("RENAME COLUMN")),
+            ("RENAME COLUMN a TO b, FORCE", Some("RENAME COLUMN")),
+            ("CHANGE a b INT NOT NULL", Some("RENAME COLUMN")),
+            ("RENAME COLUMN a TO b, ADD KEY (c), LOCK=NONE", None),
+            ("CHANGE a a INT FIRST, FORCE", None),
         ] {
             let found = Divergence::find(
                 &format!("ALTER TABLE s.t {clauses}"),

@@ -180,7 +180,10 @@ async fn reverse_statement(
     }
     let used = session.definition(&back.sources[0]).await?;
     let former = session.definition(&back.targets[0]).await?;
-    let Some(mut clauses) = reverse::clauses([&used, &former], |it| change.new_name(it)) else {
+    let key_columns = ties.key_columns(&change.table);
+    let Some(mut clauses) =
+        reverse::clauses([&used, &former], &key_columns, |it| change.new_name(it))
+    else {
         return Ok(None);
     };
     let added_keys = only_in(1).into_iter();

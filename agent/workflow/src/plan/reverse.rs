@@ -133,9 +133,11 @@ fn column_clauses(
 }
 
 /// The clauses that turn the first result of SHOW CREATE TABLE into the second, apart from foreign keys. For a column of
-/// the second, `present_name` gives its name in the first, in lower case. None: they cannot be told from these texts.
+/// the second, `present_name` gives its name in the first, in lower case. None: they cannot be told from these texts,
+/// or MySQL may refuse them. It allows few changes of `key_columns`, which foreign keys use in the second definition.
 pub fn clauses(
     definitions: [&str; 2],
+    key_columns: &[String],
     present_name: impl Fn(&str) -> Option<String>,
 ) -> Option<Vec<String>> {
     let [from, to] = definitions.map(without_next_id);
@@ -144,6 +146,17 @@ pub fn clauses(
         let (wanted, mut present) = (present_name(name)?, from.columns.iter());
         present.position(|it| it.0.to_lowercase() == wanted)
     }));
+    let changes_key_column = to
+        .columns
+        .iter()
+        .zip(&sources)
+        .any(|((name, line), source)| {
+            key_columns.contains(&name.to_lowercase())
+                && source.is_none_or(|at| from.columns[at].1 != *line)
+        });
+    if changes_key_column {
+        return None;
+    }
     let mut clauses = column_clauses([&from, &to], &sources)?;
     // A key with the same text is another one if a name in it has passed to another column.
     let pairs = to.columns.iter().zip(&sources);
@@ -159,6 +172,10 @@ pub fn clauses(
         let follows =
             !line.starts_with("CONSTRAINT") && added.iter().any(|it| kind(it) == kind(line));
         added.extend((follows || !stays(line, &from)).then_some(line));
+    }
+    // InnoDB creates only one FULLTEXT index at a time.
+    if added.iter().filter(|it| it.starts_with("FULLTEXT")).count() > 1 {
+        return None;
     }
     for line in from
         .keys
@@ -196,7 +213,12 @@ mod tests {
     fn between(from: (&str, &str), to: (&str, &str)) -> Option<String> {
         let present_name = |name: &str| Some(name.replace("old", "new"));
         let texts = [from, to].map(|it| shown(it.0, it.1));
-        clauses([&texts[0], &texts[1]], present_name).map(|it| it.join(", "))
+        clauses(
+            [&texts[0], &texts[1]],
+            &["old_parent".to_owned()],
+            present_name,
+        )
+        .map(|it| it.join(", "))
     }
 
     #[test]
@@ -221,6 +243,19 @@ mod tests {
         ] {
             let found = between((after, PLAIN), (before, PLAIN));
             assert_eq!(found.as_deref(), Some(expected));
+        }
+    }
+
+    #[test]
+    fn the_way_back_has_no_statement_that_mysql_would_refuse() {
+        for (after, before) in [
+            ("`new_parent` int", "`old_parent` int"),
+            (
+                "`a` text",
+                "`a` text; FULLTEXT KEY `k` (`a`); FULLTEXT KEY `l` (`a`)",
+            ),
+        ] {
+            assert_eq!(between((after, PLAIN), (before, PLAIN)), None, "{before}");
         }
     }
 

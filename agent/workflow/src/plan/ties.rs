@@ -178,6 +178,14 @@ impl Ties {
         renamed.cloned().unwrap_or(column)
     }
 
+    /// The columns of an old table that are at either end of a foreign key, in lower case.
+    pub fn key_columns(&self, table: &str) -> Vec<String> {
+        let keys = self.keys[0].iter();
+        let ends = keys.flat_map(|it| [(&it.table, &it.columns), (&it.parent, &it.parent_columns)]);
+        let columns = ends.filter(|it| it.0 == table).flat_map(|it| it.1);
+        columns.map(|it| it.to_lowercase()).collect()
+    }
+
     pub fn has(&self, table: &str) -> bool {
         self.tables.iter().any(|it| it == table)
     }

@@ -4,7 +4,8 @@ use vt_proto::{
     wire::{SchemaChangeMethod as Method, WorkflowCheckResult as Checked},
     workflow,
 };
-use vt_sql::ddl::TableChange;
+use vt_sql::LexOptions;
+use vt_sql::ddl::{Divergence, TableChange};
 
 use super::copies::Copies;
 use super::method::method;
@@ -62,7 +63,24 @@ impl Rehearsal<'_> {
             .await
     }
 
+    /// Fails if MySQL's own ALTER TABLE would break a foreign key. The replicas of a stream would run that.
+    async fn check_renames(&self, session: &mut Session, change: &TableChange) -> Result<()> {
+        let found = Divergence::find(&change.statement(""), &LexOptions::default());
+        for divergence in found.iter().filter(|it| it.breaks_foreign_key()) {
+            let queries = divergence.table_queries(self.copies.home);
+            let all = joined(
+                queries.iter().map(|it| format!("({it}) IS NOT NULL")),
+                " AND ",
+            );
+            if session.number(&format!("SELECT {all}")).await? > 0 {
+                return Err(Error::Stop(divergence.refusal()));
+            }
+        }
+        Ok(())
+    }
+
     pub async fn run(&mut self, session: &mut Session, change: &TableChange) -> Result<Method> {
+        self.check_renames(session, change).await?;
         self.empty_schema(session).await?;
         let ties = self
             .copies
