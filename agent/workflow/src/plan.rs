@@ -17,6 +17,7 @@ pub mod local_time;
 pub mod logged;
 pub mod places;
 pub mod programs;
+pub mod rename;
 pub mod replay;
 pub mod resume;
 pub mod reverse;

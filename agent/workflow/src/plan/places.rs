@@ -5,6 +5,7 @@
 
 use vt_proto::workflow::{SCHEMA_PREFIX, Workflow};
 
+use super::rename;
 use super::table::{Name, joined};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -100,7 +101,7 @@ impl Places {
                     let mut names = [table.clone(), name_in_use(table)];
                     names.rotate_left(usize::from(leaves));
                     let (from, to) = (Name::new(from, &names[0]), Name::new(to, &names[1]));
-                    each.extend((from != to).then(|| format!("{from} TO {to}")));
+                    each.extend((from != to).then(|| rename::clauses(&from, &to)));
                 }
             }
             each

@@ -9,8 +9,9 @@ use super::job::Job;
 use crate::error::{Error, Result};
 use crate::frame::session::Session;
 use crate::plan::{
+    rename,
     replay::{PARKED_PREFIX, parked_name},
-    table::{joined, list, literal, quoted},
+    table::{Name, joined, list, literal, quoted},
     ties::order::sort_parents_first,
 };
 
@@ -131,7 +132,9 @@ impl Session {
         }
         let keys = self.foreign_keys(schema).await?;
         sort_parents_first(&mut pairs, |it| &it[0].name, &keys, NameCase::Sensitive);
-        let renames = pairs.iter().map(|[from, to]| format!("{from} TO {to}"));
+        let renames = pairs.iter().map(|[from, to]| {
+            rename::clauses(&Name::new(schema, &from.name), &Name::new(schema, &to.name))
+        });
         let sql = format!("{mark}RENAME TABLE {}", joined(renames, ", "));
         self.run(&sql).await.map(drop)
     }

@@ -12,6 +12,7 @@ use vt_proto::workflow::{HIDDEN_PREFIX, Mark};
 use super::{ForeignKey, Ties, Trigger, keep_index};
 use crate::plan::{
     places::{Places, Side},
+    rename,
     table::{Name, Table, joined, quoted},
 };
 
@@ -78,8 +79,10 @@ impl Ties {
         table: &str,
         constraints: impl Iterator<Item = &'a str>,
     ) -> Option<String> {
-        let room =
-            NAME_LENGTH_MAX.saturating_sub(self.name_in_switch(LONG_ID, table).chars().count());
+        let hidden = self
+            .hides(table)
+            .then(|| self.name_in_switch(LONG_ID, table))?;
+        let room = NAME_LENGTH_MAX.saturating_sub(rename::interim_name(table, &hidden).len());
         let keys = self
             .touching()
             .filter(|it| it.table == table)
@@ -275,9 +278,9 @@ impl<'a> Pairs<'a> {
                 let own = Name::new(home, table);
                 let hidden = Name::new(home, &self.ties.name_in_switch(self.id, table));
                 if hides {
-                    format!("{own} TO {hidden}")
+                    rename::clauses(&own, &hidden)
                 } else {
-                    format!("{hidden} TO {own}")
+                    rename::clauses(&hidden, &own)
                 }
             })
         });
