@@ -1,10 +1,23 @@
 """Defaults that SHOW CREATE TABLE does not show exactly."""
 
+from collections.abc import Callable
+from functools import partial
+
 from ..cluster import MAIN, SECOND
 from ..copies import back_up
 from ..expect import Cases, Failure, contains, equal
 from ..stage import Stage, scenario, vschema_of
+from ..workflow import Workflow
 from .restores import now, restored
+from .splits import start
+
+
+def outcome_of(begin: Callable[[], Workflow]) -> str:
+    """The error with which a workflow is refused or stops, or else `ready`."""
+    try:
+        return begin().wait("stopped", "ready")["error"] or "ready"
+    except Failure as refusal:
+        return str(refusal)
 
 
 @scenario(265)
@@ -28,7 +41,7 @@ def a_copy_keeps_a_default_exactly_or_is_refused(stage: Stage) -> None:
         "a sharding": lambda name: stage.shard(name, vschema_of(parent=("id", "xxhash"), t=("parent", "xxhash"))),
         "a move with a counter": lambda name: stage.move(name, SECOND, "--method=copy"),
     }
-    for what, start in starts.items():
+    for what, begin in starts.items():
         for default, outcome in (("1234567", "would round the default"), ("0.1", "ready")):
             stage.end_workflows()
             name = stage.keyspace()
@@ -38,9 +51,15 @@ def a_copy_keeps_a_default_exactly_or_is_refused(stage: Stage) -> None:
                 "g FLOAT(12, 2) DEFAULT 1234567.1, z FLOAT ZEROFILL DEFAULT 0.3, FOREIGN KEY (parent) REFERENCES parent (id))",
             )
             with cases.case(f"{what}, default {default}"):
-                try:
-                    found = start(name).wait("stopped", "ready")["error"] or "ready"
-                except Failure as refusal:
-                    found = str(refusal)
-                contains(found, outcome)
+                contains(outcome_of(partial(begin, name)), outcome)
     cases.finish()
+
+
+@scenario(268, own_cluster=(1, 2))
+def a_split_or_merge_that_would_round_a_default_is_refused(stage: Stage) -> None:
+    name = stage.keyspace("--sharded", "--shards=4", f"--replica-set={MAIN}")
+    session = stage.application(name)
+    session.run("CREATE TABLE t (id INT PRIMARY KEY, f FLOAT NOT NULL DEFAULT 1234567)")
+    for command, shards in (("split", "-40"), ("merge", "80-")):
+        contains(outcome_of(partial(start, stage, "shard", command, f"{name}/{shards}")), "would round the default")
+        stage.end_workflows()

@@ -1,20 +1,30 @@
 """Tables whose names are longer on disk than in SQL. Renaming them carelessly crashes mysqld."""
 
-from ..cluster import MAIN, SECOND
+from ..cluster import MAIN, SECOND, Cluster
 from ..expect import equal
 from ..names import quoted
-from ..stage import Stage, scenario
+from ..stage import Stage, scenario, vschema_of
 from .restarts import restart_replicas
 from .splits import start
+
+
+def processes(cluster: Cluster) -> list[str]:
+    return [(cluster.local / "data" / it / "mysqld.pid").read_text() for it in cluster.routers]
+
+
+def create_tables(stage: Stage, keyspace: str, table: str) -> None:
+    # The functional index makes InnoDB read the memory that would be overwritten.
+    stage.application(keyspace).run(
+        "CREATE TABLE top (id INT PRIMARY KEY)",
+        f"CREATE TABLE {quoted(table)} (id INT PRIMARY KEY, n INT, KEY ((n + 1)), FOREIGN KEY (id) REFERENCES top (id) ON DELETE CASCADE)",
+        f"CREATE TABLE bottom (id INT PRIMARY KEY, FOREIGN KEY (id) REFERENCES {quoted(table)} (id) ON DELETE CASCADE)",
+        *(f"INSERT INTO {quoted(it)} (id) VALUES (1), (2), (3), (4)" for it in ("top", table, "bottom")),
+    )
 
 
 @scenario(266, own_cluster=(2, 2))
 def a_child_with_special_characters_in_its_name_is_switched_without_a_crash(stage: Stage) -> None:
     cluster = stage.cluster
-
-    def processes() -> list[str]:
-        return [(cluster.local / "data" / it / "mysqld.pid").read_text() for it in cluster.routers]
-
     # What is overrun depends on the lengths of the table's and the keyspace's name.
     for kind, prefix, table in (
         ("alter", "ks", "a b c"),
@@ -24,16 +34,10 @@ def a_child_with_special_characters_in_its_name_is_switched_without_a_crash(stag
         ("move tables", "ks", "заказчики"),
     ):
         home = name = stage.keyspace(prefix=prefix)
-        # The functional index makes InnoDB read the memory that would be overwritten.
-        stage.application(name).run(
-            "CREATE TABLE top (id INT PRIMARY KEY)",
-            f"CREATE TABLE {quoted(table)} (id INT PRIMARY KEY, n INT, KEY ((n + 1)), FOREIGN KEY (id) REFERENCES top (id) ON DELETE CASCADE)",
-            f"CREATE TABLE bottom (id INT PRIMARY KEY, FOREIGN KEY (id) REFERENCES {quoted(table)} (id) ON DELETE CASCADE)",
-            *(f"INSERT INTO {quoted(it)} (id) VALUES (1), (2), (3), (4)" for it in ("top", table, "bottom")),
-        )
+        create_tables(stage, name, table)
         # A server that has not opened the tables yet must keep their keys through both steps of a rename.
         restart_replicas(stage, MAIN)
-        before, show = processes(), f"SHOW CREATE TABLE {quoted(table)}"
+        before, show = processes(cluster), f"SHOW CREATE TABLE {quoted(table)}"
         definition = stage.application(name).rows(show)
         if kind == "alter":
             workflow = stage.alter(name, quoted(table), "FORCE")
@@ -49,5 +53,33 @@ def a_child_with_special_characters_in_its_name_is_switched_without_a_crash(stag
             equal(session.rows(show), definition, f"the definition {what}")
             for alias, server in cluster.servers(MAIN if kind == "alter" or command == "back" else SECOND):
                 equal(server.value(f"SELECT COUNT(*) FROM {keyspace}.bottom"), 4 - number, f"the grandchildren on {alias} {what}")
-            equal(processes(), before, f"the processes of mysqld {what}")
+            equal(processes(cluster), before, f"the processes of mysqld {what}")
         workflow.do("complete")
+
+
+@scenario(267, own_cluster=(2, 2))
+def a_sharded_child_with_spaces_in_its_name_is_switched_without_a_crash(stage: Stage) -> None:
+    name, table, before = stage.keyspace(), "a b c d", processes(stage.cluster)
+    create_tables(stage, name, table)
+    starts = {
+        "sharding": lambda: stage.shard(name, vschema_of(**dict.fromkeys(("top", table, "bottom"), ("id", "xxhash")))),
+        "schema change": lambda: stage.alter(name, quoted(table), "FORCE"),
+        "split": lambda: start(stage, "shard", "split", f"{name}/-40"),
+        "move": lambda: stage.move(f"{name}/80-", SECOND, "--method=copy"),
+    }
+    session, show = stage.application(name), f"SHOW CREATE TABLE {quoted(table)}"
+    definition, ids = session.rows(show), ", ".join(f"({it})" for it in range(5, 65))
+    for kind, begin in starts.items():
+        workflow = begin()
+        for command in ("switch", "back", "switch"):
+            what = f"after {command} of the {kind}"
+            session.run(*(f"INSERT INTO {quoted(it)} (id) VALUES {ids}" for it in ("top", table, "bottom")))
+            workflow.do(command)
+            session.run("DELETE FROM top WHERE id > 4")
+            equal(session.value("SELECT COUNT(*) FROM bottom"), 4, f"the grandchildren {what}")
+            equal(session.rows(show), definition, f"the definition {what}")
+        workflow.do("complete")
+        # A replica crashes only when it applies the rename.
+        for replica_set in (MAIN, SECOND):
+            list(stage.cluster.servers(replica_set))
+        equal(processes(stage.cluster), before, f"the processes of mysqld after the {kind}")
