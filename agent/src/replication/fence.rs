@@ -32,8 +32,6 @@ pub enum CloseError {
     Admin(#[from] AdminError),
     #[error("a write statement or the acknowledgement of a commit is taking longer than 300 ms")]
     Waits,
-    #[error("an XA transaction began or was prepared while the server was being made read-only")]
-    Prepared,
 }
 
 /// Turns on `offline_mode`, which disconnects and refuses applications. Replication accounts can still connect.
@@ -77,29 +75,34 @@ pub async fn close_for_demotion(
     conn: &mut AdminConn,
     spare: &mut AdminConn,
 ) -> Result<(), CloseError> {
-    let is_cut = has_prepared(conn).await?;
-    if is_cut {
-        cut_sessions(conn).await?;
-    }
-    end(conn, APP_TRANSACTIONS).await?;
-    let closed = match close(conn, spare).await {
-        Err(CloseError::Waits) if end(conn, SINGLE_WRITES).await? => close(conn, spare).await,
-        closed => closed,
-    };
-    if is_cut && closed.is_err() {
-        restore_sessions(conn).await?;
-    }
-    closed?;
-    // Check for open XA transactions before prepared ones, because a read-only server also accepts XA PREPARE.
-    if !is_cut && (has_open_xa(conn).await? || has_prepared(conn).await?) {
-        // An XA transaction began meanwhile. Re-enable writes, which is safe as read-only was not reported yet, and
-        // fail.
-        // The next attempt will find that transaction.
+    if !has_prepared(conn).await? {
+        end_writes_and_close(conn, spare).await?;
+        // Check for open XA transactions before prepared ones, because a read-only server also accepts XA PREPARE.
+        if !has_open_xa(conn).await? && !has_prepared(conn).await? {
+            return Ok(());
+        }
+        // An XA transaction began meanwhile. Only a change to read-only waits for a commit that is under way, so that
+        // change must follow the lockout. Enabling writes is safe, because read-only was not reported yet.
         open_for_agent(conn).await?;
         open_for_all(conn).await?;
-        return Err(CloseError::Prepared);
     }
-    Ok(())
+    cut_sessions(conn).await?;
+    let closed = end_writes_and_close(conn, spare).await;
+    if closed.is_err() {
+        restore_sessions(conn).await?;
+    }
+    closed
+}
+
+async fn end_writes_and_close(
+    conn: &mut AdminConn,
+    spare: &mut AdminConn,
+) -> Result<(), CloseError> {
+    end(conn, APP_TRANSACTIONS).await?;
+    match close(conn, spare).await {
+        Err(CloseError::Waits) if end(conn, SINGLE_WRITES).await? => close(conn, spare).await,
+        closed => closed,
+    }
 }
 
 async fn has_prepared(conn: &mut AdminConn) -> Result<bool, AdminError> {

@@ -23,6 +23,40 @@ async fn a_primarys_schemas_are_cached_and_demotion_stops_commits_but_not_reads(
     schemas_are_asked_for_now_and_then(&mut admin).await;
     a_demotion_leaves_reads_alone(&tablet, &mut admin).await;
     nothing_is_committed_behind_a_demotion(&tablet, &mut admin).await;
+    a_late_xa_transaction_does_not_fail_a_demotion(&tablet, &mut admin).await;
+}
+
+/// The demotion itself lets the XA transaction begin, by killing the holder of a lock. A slow write keeps the server
+/// writable meanwhile.
+async fn a_late_xa_transaction_does_not_fail_a_demotion(
+    tablet: &TestTablet,
+    admin: &mut AdminConn,
+) {
+    let password = &tablet.passwords.app;
+    let mut holder = tablet.login(APP_USER, password).await;
+    let holding = "BEGIN; INSERT INTO d.t VALUES (2); DO GET_LOCK('late', 0)";
+    holder.query_drop(holding).await.unwrap();
+    let start = async |statements: &'static str| {
+        let mut session = tablet.login(APP_USER, password).await;
+        tokio::spawn(async move { (session.query_drop(statements).await, session) })
+    };
+    let slow = start("UPDATE d.t SET i = 3 WHERE i = 1 AND SLEEP(60) = 0").await;
+    let late = start("DO GET_LOCK('late', 60); XA START 'late'; XA END 'late'").await;
+    let waiting = "SELECT CAST(COUNT(*) AS CHAR) FROM performance_schema.threads \
+                   WHERE processlist_state IN ('User lock', 'User sleep')";
+    eventually("both sessions wait", async || {
+        (value(admin, waiting).await == "2").then_some(())
+    })
+    .await
+    .unwrap();
+    let mut spare = tablet.admin().await;
+    fence::close_for_demotion(admin, &mut spare).await.unwrap();
+    let state = "SELECT CONCAT(@@super_read_only, @@offline_mode)";
+    assert_eq!(value(admin, state).await, "11");
+    assert!(slow.await.unwrap().0.is_err());
+    let (begun, mut late) = late.await.unwrap();
+    begun.unwrap();
+    assert!(late.query_drop("XA PREPARE 'late'").await.is_err());
 }
 
 /// XA COMMIT ignores `super_read_only`, both in the session that prepared and in any other.
