@@ -5,7 +5,7 @@ from contextlib import suppress
 import pymysql
 
 from ..cluster import MAIN, SECOND, Cluster, kill
-from ..expect import Cases, equal, until
+from ..expect import equal, until
 from ..stage import Stage, scenario, vschema_of
 from ..workflow import Workflow
 from .moves import COPY
@@ -30,6 +30,7 @@ def answers(cluster: Cluster, alias: str) -> bool:
 
 
 def restart_replicas(stage: Stage, replica_set: str) -> None:
+    """The agent waits longer after each crash, a minute after the seventh. So a caller needs a cluster of its own."""
     cluster = stage.cluster
     for alias, _ in list(cluster.servers(replica_set))[1:]:
         kill([mysqld_of(cluster, alias)])
@@ -37,37 +38,48 @@ def restart_replicas(stage: Stage, replica_set: str) -> None:
     cluster.heal()
 
 
+def filled_keyspace(stage: Stage, *, has_triggers: bool = False) -> str:
+    name = stage.keyspace()
+    stage.application(name).run(*(it for it in SCHEMA if has_triggers or "TRIGGER" not in it))
+    return name
+
+
+def switch_after_restarts(stage: Stage, workflow: Workflow, old_keyspace: str, new_keyspace: str, new_replica_set: str) -> None:
+    """Each switch is followed by a DELETE of one parent, so the tables have one row left."""
+    workflow.wait("ready")
+    for number, command in enumerate(("switch", "back", "switch"), 1):
+        replica_set, keyspace = (MAIN, old_keyspace) if command == "back" else (new_replica_set, new_keyspace)
+        restart_replicas(stage, replica_set)
+        workflow.do(command)
+        stage.application(keyspace).run(f"DELETE FROM z WHERE id = {number}")
+        for alias, server in stage.cluster.servers(replica_set):
+            schemas = server.column(f"SELECT table_schema FROM information_schema.tables WHERE table_name = 'a' AND table_schema REGEXP '^{keyspace}([$]|$)'")
+            rows = sum(server.value(f"SELECT COUNT(*) FROM `{it}`.a") for it in schemas if "$" in it or len(schemas) == 1)
+            equal(rows, 4 - number, f"the grandchildren on {alias} after {command}")
+    workflow.do("complete")
+
+
 @scenario(251, own_cluster=(2, 2))
-def cascades_run_on_a_replica_that_was_restarted_before_a_switch(stage: Stage) -> None:
-    cases = Cases()
+def a_restarted_replica_cascades_after_tables_have_moved(stage: Stage) -> None:
+    old, new = filled_keyspace(stage), stage.keyspace("--replica-set", SECOND)
+    workflow = start(stage, "tables", "move", "a", "m", "z", f"--from={old}", f"--to={new}")
+    switch_after_restarts(stage, workflow, old, new, SECOND)
 
-    def play(name: str, workflow: Workflow, home: str, replica_sets: tuple[str, str]) -> None:
-        """Each switch is followed by a DELETE of one parent, so the tables have one row left."""
-        workflow.wait("ready")
-        for number, command in enumerate(("switch", "back", "switch"), 1):
-            replica_set, keyspace = (replica_sets[0], name) if command == "back" else (replica_sets[1], home)
-            restart_replicas(stage, replica_set)
-            workflow.do(command)
-            stage.application(keyspace).run(f"DELETE FROM z WHERE id = {number}")
-            for alias, server in stage.cluster.servers(replica_set):
-                schemas = server.column(f"SELECT table_schema FROM information_schema.tables WHERE table_name = 'a' AND table_schema REGEXP '^{keyspace}([$]|$)'")
-                rows = sum(server.value(f"SELECT COUNT(*) FROM `{it}`.a") for it in schemas if "$" in it or len(schemas) == 1)
-                equal(rows, 4 - number, f"the grandchildren on {alias} after {command}")
-        workflow.do("complete")
 
-    for kind in ("move tables", "move", "widening", "sharding"):
-        with cases.case(kind):
-            home = name = stage.keyspace()
-            stage.application(name).run(*(it for it in SCHEMA if kind == "widening" or "TRIGGER" not in it))
-            if kind == "move tables":
-                home = stage.keyspace("--replica-set", SECOND)
-                workflow = start(stage, "tables", "move", "a", "m", "z", f"--from={name}", f"--to={home}")
-            elif kind == "move":
-                workflow = stage.move(name, SECOND, COPY)
-            elif kind == "widening":
-                workflow = stage.alter(name, "a", "MODIFY id BIGINT NOT NULL")
-            else:
-                workflow = stage.shard(name, vschema_of(**dict.fromkeys("amz", ("id", "xxhash"))))
-            play(name, workflow, home, (MAIN, SECOND if "move" in kind else MAIN))
-        stage.end_workflows()
-    cases.finish()
+@scenario(251, own_cluster=(2, 2))
+def a_restarted_replica_cascades_after_a_keyspace_has_moved(stage: Stage) -> None:
+    name = filled_keyspace(stage)
+    switch_after_restarts(stage, stage.move(name, SECOND, COPY), name, name, SECOND)
+
+
+@scenario(251, own_cluster=(1, 2))
+def a_restarted_replica_cascades_after_an_id_was_widened(stage: Stage) -> None:
+    name = filled_keyspace(stage, has_triggers=True)
+    switch_after_restarts(stage, stage.alter(name, "a", "MODIFY id BIGINT NOT NULL"), name, name, MAIN)
+
+
+@scenario(251, own_cluster=(1, 2))
+def a_restarted_replica_cascades_after_a_sharding(stage: Stage) -> None:
+    name = filled_keyspace(stage)
+    workflow = stage.shard(name, vschema_of(**dict.fromkeys("amz", ("id", "xxhash"))))
+    switch_after_restarts(stage, workflow, name, name, MAIN)
