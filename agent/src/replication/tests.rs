@@ -36,12 +36,16 @@ async fn a_late_xa_transaction_does_not_fail_a_demotion(
     let mut holder = tablet.login(APP_USER, password).await;
     let holding = "BEGIN; INSERT INTO d.t VALUES (2); DO GET_LOCK('late', 0)";
     holder.query_drop(holding).await.unwrap();
-    let start = async |statements: &'static str| {
-        let mut session = tablet.login(APP_USER, password).await;
-        tokio::spawn(async move { (session.query_drop(statements).await, session) })
-    };
-    let slow = start("UPDATE d.t SET i = 3 WHERE i = 1 AND SLEEP(60) = 0").await;
-    let late = start("DO GET_LOCK('late', 60); XA START 'late'; XA END 'late'").await;
+    let mut slow = tablet.login(APP_USER, password).await;
+    let slow = tokio::spawn(async move {
+        let statement = "UPDATE d.t SET i = 3 WHERE i = 1 AND SLEEP(60) = 0";
+        slow.query_drop(statement).await
+    });
+    let mut late = tablet.login(APP_USER, password).await;
+    let late = tokio::spawn(async move {
+        let statements = "DO GET_LOCK('late', 60); XA START 'late'; XA END 'late'";
+        (late.query_drop(statements).await, late)
+    });
     let waiting = "SELECT CAST(COUNT(*) AS CHAR) FROM performance_schema.threads \
                    WHERE processlist_state IN ('User lock', 'User sleep')";
     eventually("both sessions wait", async || {
@@ -53,7 +57,7 @@ async fn a_late_xa_transaction_does_not_fail_a_demotion(
     fence::close_for_demotion(admin, &mut spare).await.unwrap();
     let state = "SELECT CONCAT(@@super_read_only, @@offline_mode)";
     assert_eq!(value(admin, state).await, "11");
-    assert!(slow.await.unwrap().0.is_err());
+    assert!(slow.await.unwrap().is_err());
     let (begun, mut late) = late.await.unwrap();
     begun.unwrap();
     assert!(late.query_drop("XA PREPARE 'late'").await.is_err());
