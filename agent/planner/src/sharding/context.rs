@@ -207,4 +207,9 @@ impl Columns for CatalogColumns<'_> {
         let is_same = |it: &Column| it.name.as_bytes().eq_ignore_ascii_case(column);
         Some(columns.iter().any(is_same))
     }
+
+    fn has_in_other_case(&self, schema: Option<&[u8]>, table: &[u8], column: &[u8]) -> bool {
+        let columns = home(self.0, schema).and_then(|it| self.0.columns(it.0.name, table));
+        columns.is_some_and(|all| all.iter().any(|it| it.may_be_called(column)))
+    }
 }

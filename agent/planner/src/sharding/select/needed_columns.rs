@@ -32,24 +32,21 @@ pub fn needed<'a>(
     let mut left_to_shards = table.reduction.subqueries.clone();
     let named = |root: NodeId, skipped: &[NodeId]| {
         let found = column_names(statement, table, root, skipped);
-        let is_named = |column: &&Column| {
-            found
-                .iter()
-                .any(|it| it.eq_ignore_ascii_case(column.name.as_bytes()))
-        };
+        let is_named = |column: &&Column| found.iter().any(|it| column.may_be_called(it));
         all.iter().filter(is_named).collect::<Vec<_>>()
     };
-    if reads_all(statement, table) {
+    let reads_all = reads_all(statement, table);
+    if reads_all || names.columns.iter().any(|it| it.owner == Owner::Unknown) {
         let named = named(tree.root(), &[]);
-        if let Some(hidden) = named.iter().find(|it| !it.is_visible) {
+        if reads_all && let Some(hidden) = named.iter().find(|it| !it.is_visible) {
             return construct(format!(
                 "* together with the invisible column {}, over several shards; list the columns instead of *",
                 hidden.name
             ));
         }
-        let columns = all.iter().filter(|it| it.is_visible).collect();
+        let columns = all.iter().filter(|it| it.is_visible || named.contains(it));
         return Ok(Needed {
-            columns,
+            columns: columns.collect(),
             left_to_shards,
         });
     }
@@ -140,5 +137,4 @@ fn reads_all(statement: &Statement<'_>, table: &RoutedTable<'_>) -> bool {
     tree.kind(block.node) == NodeKind::Table
         || list.is_some_and(|it| tree.children(it).any(is_own_star)) && !only_counts()
         || tree.descendants(tree.root()).any(is_natural)
-        || names.columns.iter().any(|it| it.owner == Owner::Unknown)
 }

@@ -213,7 +213,16 @@ impl Walker<'_> {
             Source::Stored { schema, name } => {
                 let schema = schema.map(|schema| schema.name_of(self.sql));
                 let name = name.name_of(self.sql);
-                self.known.has(schema.as_deref(), &name, column)
+                let has = self.known.has(schema.as_deref(), &name, column);
+                if has == Some(false)
+                    && !column.is_ascii()
+                    && self
+                        .known
+                        .has_in_other_case(schema.as_deref(), &name, column)
+                {
+                    self.doubt.set(true);
+                }
+                has
             }
             Source::Query { definition, first } => {
                 let columns = self
