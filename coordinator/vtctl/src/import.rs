@@ -13,7 +13,7 @@ use std::{
 
 use anyhow::Context as _;
 use mysql_async::Row;
-use vt_sql::ddl::ObjectKind;
+use vt_sql::ddl::{NameCase, ObjectKind};
 use vt_vschema::CompiledKeyspace;
 
 use crate::{
@@ -63,7 +63,12 @@ pub async fn look(link: &mut Link, survey: &Survey) -> anyhow::Result<Present> {
     let mut present = Present::default();
     let is_ordered = survey.order.reason.is_some();
     let defined: BTreeSet<&String> = survey.definitions.iter().map(|it| &it.name).collect();
-    for table in column(link.ask("SHOW TABLES").await?, 0) {
+    let ignores_case = "SELECT 1 FROM DUAL WHERE @@lower_case_table_names > 0";
+    if !link.ask(ignores_case).await?.is_empty() {
+        present.name_case = NameCase::Insensitive;
+    }
+    let tables = column(link.ask("SHOW TABLES").await?, 0);
+    for table in fit::with_dump_spellings(tables, survey, present.name_case) {
         present.is_resumed |=
             !is_ordered && table.strip_prefix(MARK) == Some(&survey.fingerprint());
         // In an ordered import, a trigger or an UPDATE may write to any table that the dump names.
@@ -88,9 +93,8 @@ pub async fn look(link: &mut Link, survey: &Survey) -> anyhow::Result<Present> {
             present.tables.insert(table, names);
         }
     }
-    present.triggered = column(link.ask("SHOW TRIGGERS").await?, 2)
-        .into_iter()
-        .collect();
+    let triggered = column(link.ask("SHOW TRIGGERS").await?, 2);
+    present.triggered = fit::with_dump_spellings(triggered, survey, present.name_case);
     Ok(present)
 }
 

@@ -13,6 +13,7 @@ ROWS = "(1, 1), (3, 3), (4, 4), (11, 11)"
 COLUMNS = "(id INT AUTO_INCREMENT PRIMARY KEY, n INT)"
 # A little longer than a router keeps the columns of a table.
 COLUMNS_KEPT_SECONDS = 5.5
+DOUBLING_TRIGGER = "CREATE TRIGGER doubled BEFORE INSERT ON notes FOR EACH ROW SET NEW.n = NEW.n * 2"
 IN_ANY_CASE = (
     "CREATE TABLE BY_N (n INT PRIMARY KEY, place VARBINARY(8))",
     *(f"CREATE TABLE {it} {COLUMNS}" for it in ("orders", "CAFÉ", "land", "Plain")),
@@ -191,3 +192,81 @@ def a_value_whose_bytes_look_like_utf8_finds_its_shard(stage: Stage) -> None:
     for word in "áâãäåæçè".encode().decode("gb2312"):
         session.run(f"INSERT INTO word VALUES ('{word}')")
         equal(other.column(f"SELECT text FROM word WHERE text = '{word}'"), [word], "the row by its key")
+
+
+@scenario(269, own_cluster=(2, 2), my_cnf=("lower_case_table_names=1",))
+def exports_and_imports_find_tables_where_servers_ignore_case(stage: Stage) -> None:
+    cluster, cases = stage.cluster, Cases()
+    source, target = (sharded(stage, vschema_of(Orders=("id", "hash"))) for _ in range(2))
+    session, file = stage.application(source), cluster.folder / "dump.sql"
+    session.run("CREATE TABLE Orders (id INT PRIMARY KEY, n INT INVISIBLE, j JSON)", f"INSERT INTO Orders (id, n) VALUES {ROWS}")
+    with cases.case("the vindexes of a table"):
+        equal(session.rows("SHOW VSCHEMA VINDEXES ON orders"), session.rows("SHOW VSCHEMA VINDEXES ON Orders"), "the vindexes")
+    with cases.case("an export is imported"):
+        cluster.vtctl("backup", "export", source, str(file))
+        cluster.vtctl("keyspace", "import", target, str(file))
+        equal(stage.application(target).value("SELECT n FROM orders WHERE id = 4"), 4, "an imported row")
+    with cases.case("a dump that runs in order is counted"):
+        file.write_text("CREATE TABLE Notes (n INT);\nINSERT INTO Notes VALUES (1), (2);\nDELETE FROM NOTES WHERE n = 1;\n")
+        equal(cluster.vtctl("keyspace", "import", stage.keyspace(), str(file))["rows"], 1, "the imported rows")
+    for sql in ("INSERT INTO notes VALUES (2)", "TRUNCATE notes", DOUBLING_TRIGGER):
+        with cases.case(f"a dump with two spellings: {sql}"):
+            file.write_text(f"CREATE TABLE Notes (n INT);\nINSERT INTO Notes VALUES (1);\n{sql};\nINSERT INTO Notes VALUES (3);\n")
+            contains(cluster.run_vtctl("keyspace", "import", stage.keyspace(), str(file)).stdout, "use one spelling")
+    file.write_text("CREATE TABLE Notes (n INT);\nINSERT INTO Notes VALUES (1);\n")
+    for sql, reason in (
+        ("INSERT INTO notes VALUES (2)", "already has rows"),
+        (DOUBLING_TRIGGER, "has triggers"),
+        ("ALTER TABLE notes RENAME COLUMN n TO m", "other columns"),
+    ):
+        with cases.case(sql):
+            name = stage.keyspace()
+            stage.application(name).run("CREATE TABLE notes (n INT)", sql)
+            said = cluster.run_vtctl("keyspace", "import", name, str(file))
+            contains(said.stdout + said.stderr, reason)
+    cases.finish()
+
+
+@scenario(270)
+def columns_are_read_over_shards_if_invisible_or_in_another_case(stage: Stage) -> None:
+    session, plain = stage.application(sharded(stage, vschema_of(a=("id", "hash"), b=("id", "hash")))), stage.application(stage.keyspace())
+    cases = Cases()
+    for sql in (
+        "CREATE TABLE a (id INT PRIMARY KEY, Ära INT, hidden INT INVISIBLE DEFAULT 7)",
+        "CREATE TABLE b (id INT PRIMARY KEY, ära INT)",
+        f"INSERT INTO a VALUES {ROWS}",
+        "INSERT INTO b VALUES (1, 40), (3, 30), (4, 20), (11, 4)",
+        "SELECT id, hidden, (SELECT SUM(v) FROM JSON_TABLE(JSON_ARRAY(id, 2), '$[*]' COLUMNS (v INT PATH '$')) j) FROM a",
+        "SELECT id FROM a WHERE EXISTS (SELECT 1 FROM b WHERE Ära = 40)",
+        "SELECT id, (SELECT MAX(Ära + b.id) FROM b WHERE b.id > a.id) FROM a",
+        "SELECT a.ära, b.Ära FROM a JOIN b ON a.id = b.Ära",
+        "SELECT a.id, b.id FROM a JOIN b USING (ära)",
+        "SELECT b.Ära, COUNT(*) FROM b GROUP BY b.Ära ORDER BY b.Ära LIMIT 2",
+        "SELECT id FROM b ORDER BY Ära LIMIT 2",
+        "SELECT * FROM a JOIN b USING (ära) ORDER BY 2 LIMIT 2",
+        "SELECT * FROM a LEFT JOIN b USING (id, ära) ORDER BY 1 LIMIT 2",
+        "SELECT * FROM a NATURAL LEFT JOIN b ORDER BY 1 LIMIT 2",
+        "SELECT id AS Ära FROM b ORDER BY ära LIMIT 2",
+        "SELECT id % 2 AS Ära, COUNT(*) FROM b GROUP BY Ära, id % 2",
+        "SELECT MAX(id) AS Ära FROM b GROUP BY id % 2 HAVING ära > 4",
+        "SELECT AVG(b.Ära), COUNT(DISTINCT b.Ära), MIN(b.Ära) FROM b",
+        "SELECT id FROM a WHERE EXISTS (SELECT 1 FROM (SELECT * FROM b) d WHERE Ära = 40)",
+        "SELECT d.Ära FROM (SELECT * FROM b) d WHERE d.Ära > 4 ORDER BY 1 LIMIT 2",
+        "CREATE VIEW v AS SELECT id, ära FROM b",
+        "SELECT id FROM a WHERE EXISTS (SELECT 1 FROM v WHERE Ära = 40)",
+        "SELECT v.Ära FROM v ORDER BY 1 LIMIT 2",
+        "DELETE FROM a WHERE id * 10 IN (SELECT Ära FROM b)",
+        "SELECT * FROM a",
+        "DELETE FROM b ORDER BY Ära LIMIT 1",
+        "SELECT * FROM b",
+        "CREATE TABLE c (id INT PRIMARY KEY, ära INT UNIQUE, n INT)",
+        f"INSERT INTO c (id, Ära) VALUES {ROWS}",
+        "INSERT INTO c (id, Ära) VALUES (2, 4) ON DUPLICATE KEY UPDATE n = VALUES(Ära)",
+        "INSERT IGNORE INTO c (id, Ära) VALUES (6, 1)",
+        "SELECT * FROM c",
+    ):
+        with cases.case(sql):
+            wanted = answer(plain, sql)
+            expect(isinstance(wanted, tuple), f"one server answers with error {wanted}")
+            equal(answer(session, sql), wanted, "the answer")
+    cases.finish()

@@ -7,6 +7,7 @@ use vt_planner::ddl::{
     Cascade, Changes, TableFacts, UniqueCheck, altered_lookup_table, unenforced_keys,
 };
 use vt_planner::sharding::{Catalog, Column, Details, Keys, Keyspace, NEUTRAL_SCHEMA, Part, Shard};
+use vt_sql::ddl::NameCase;
 use vt_sql::value::hex;
 use vt_vschema::{CompiledKeyspace, CompiledTable, OWN_LOOKUP_SUFFIX};
 
@@ -89,6 +90,13 @@ impl<'a> Inspector<'a> {
         self.account.table_rows(self.keyspace().name, &part).await
     }
 
+    /// Whether the keyspace's servers ignore the case of table names.
+    pub async fn name_case(&self) -> Result<NameCase, Failure> {
+        Ok(name_case_of(
+            &self.catalog_at(&self.first, NAME_CASE_QUERY).await?,
+        ))
+    }
+
     /// A copy of the vschema that treats the case of table names as the servers do.
     pub async fn with_name_case(
         &self,
@@ -101,9 +109,7 @@ impl<'a> Inspector<'a> {
                 .tables()
                 .any(|it| it.1.owned_lookups().next().is_some())
         {
-            vschema.name_case = Some(name_case_of(
-                &self.catalog_at(&self.first, NAME_CASE_QUERY).await?,
-            ));
+            vschema.name_case = Some(self.name_case().await?);
         }
         Ok(vschema)
     }

@@ -6,7 +6,8 @@ use vt_planner::vitess::{self, Command, Like, Rows, Vexplain};
 use vt_proto::routing::{RoutingSnapshot, ServingState};
 use vt_proto::topology::TabletKind;
 use vt_proto::user::{Rights, User};
-use vt_vschema::Keyspace;
+use vt_sql::ddl::NameCase;
+use vt_vschema::{Keyspace, TableName};
 
 use super::LocalReply;
 use super::alter::OnlineAlter;
@@ -18,6 +19,7 @@ use super::vschema::alter_vschema;
 use crate::admission::Admission;
 use crate::analysis::analyse;
 use crate::backend::{Failure, Target, Worker};
+use crate::definitions::Inspector;
 use crate::error::RouterError;
 use crate::execute::{Executor, Explainer, ServerStatement};
 use crate::rewrite::Rewriter;
@@ -56,6 +58,9 @@ pub async fn answer_command(
         Command::Recording => recording.show(executor.shared, state)?.into(),
         Command::Export => Box::pin(show_export(worker, state)).await?,
         Command::GtidExecuted(keyspace) => gtid_executed(executor, keyspace).await?.into(),
+        Command::VschemaVindexes(Some(table)) => {
+            Box::pin(table_vindexes(executor, table)).await?.into()
+        }
         command => rows_of(worker, state, &command)?.into(),
     }))
 }
@@ -67,12 +72,6 @@ fn rows_of(worker: &Worker, state: &State, command: &Command) -> Result<Rows, Ro
     snapshot
         .keyspaces
         .retain(|it| rights::may_enter(user, it.name.as_str()));
-    let own = || match state.database() {
-        Some(Database::Keyspace { name, .. } | Database::Shard { keyspace: name, .. }) => {
-            Ok(name.clone())
-        }
-        _ => Err(RouterError::NoDatabase),
-    };
     Ok(match command {
         Command::Shards(like) => rows(&["Shards"], shards(&snapshot, like.as_ref())),
         Command::Tablets(like) => rows(TABLETS, tablets(&snapshot, like.as_ref())),
@@ -85,7 +84,7 @@ fn rows_of(worker: &Worker, state: &State, command: &Command) -> Result<Rows, Ro
             rows(&["Target"], vec![vec![Some(target)]])
         }
         Command::Metadata(_) => rows(&["Key", "Value"], Vec::new()),
-        Command::VschemaTables => vitess::tables(&document(&snapshot, user, &own()?)),
+        Command::VschemaTables => vitess::tables(&document(&snapshot, user, &own_keyspace(state)?)),
         Command::VschemaKeyspaces => {
             let all = documents(&snapshot, user);
             vitess::keyspaces(all.iter().map(|(name, it)| (name.as_str(), it)))
@@ -94,18 +93,8 @@ fn rows_of(worker: &Worker, state: &State, command: &Command) -> Result<Rows, Ro
             let all = documents(&snapshot, user);
             vitess::vindexes(all.iter().map(|(name, it)| (name.as_str(), it)))
         }
-        Command::VschemaVindexes(Some(table)) => {
-            let keyspace = table.keyspace.clone().map_or_else(own, Ok)?;
-            let found = vitess::table_vindexes(&document(&snapshot, user, &keyspace), &table.table);
-            found.ok_or_else(|| {
-                let table = table.table.clone();
-                RouterError::OverShards(vt_planner::sharding::Refusal::UnknownTable {
-                    keyspace,
-                    table,
-                })
-            })?
-        }
-        Command::Keyspaces(_)
+        Command::VschemaVindexes(Some(_))
+        | Command::Keyspaces(_)
         | Command::GtidExecuted(_)
         | Command::AlterVschema(_)
         | Command::Migrations(_)
@@ -114,6 +103,40 @@ fn rows_of(worker: &Worker, state: &State, command: &Command) -> Result<Rows, Ro
         | Command::Migration { .. }
         | Command::Vexplain { .. } => Rows::default(),
     })
+}
+
+fn own_keyspace(state: &State) -> Result<String, RouterError> {
+    match state.database() {
+        Some(Database::Keyspace { name, .. } | Database::Shard { keyspace: name, .. }) => {
+            Ok(name.clone())
+        }
+        _ => Err(RouterError::NoDatabase),
+    }
+}
+
+/// The vindexes of a table. A server is asked only if the vschema has the table's name in another case.
+async fn table_vindexes(executor: &mut Executor<'_>, name: TableName) -> Result<Rows, Failure> {
+    let (state, TableName { keyspace, table }) = (&*executor.state, name);
+    let dropped = || RouterError::UserDropped(state.user.clone());
+    let user = state.known_user().ok_or_else(dropped)?;
+    let keyspace = keyspace.map_or_else(|| own_keyspace(state), Ok)?;
+    let document = if rights::may_enter(user, &keyspace) {
+        document(&executor.worker.topology.load(), user, &keyspace)
+    } else {
+        Keyspace::default()
+    };
+    let mut found = vitess::table_vindexes(&document, &table);
+    let mut entries = document.tables.keys();
+    if found.is_none()
+        && let Some(entry) = entries.find(|it| NameCase::Insensitive.same(it, &table))
+    {
+        let inspector = Inspector::new(executor.own_account(), &keyspace)?;
+        if inspector.name_case().await? == NameCase::Insensitive {
+            found = vitess::table_vindexes(&document, entry);
+        }
+    }
+    let unknown = vt_planner::sharding::Refusal::UnknownTable { keyspace, table };
+    Ok(found.ok_or(RouterError::OverShards(unknown))?)
 }
 
 /// The executed GTID set of each shard of a keyspace.

@@ -6,7 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use vt_sql::ddl::{DdlStatement, ObjectKind, Operation};
+use vt_sql::ddl::{DdlStatement, NameCase, ObjectKind, Operation};
 
 use super::{
     Definition, Dump, DumpStep, Effect, Item, Rows, Settings, defaults::Defaults, text::names,
@@ -23,6 +23,8 @@ pub struct Order {
     pub early: BTreeSet<String>,
     /// Existing tables of the keyspace whose TRUNCATE in the dump is skipped.
     pub(super) untruncated: BTreeSet<String>,
+    /// Two names that differ only in case, whose statements would affect each other if they were one table.
+    pub two_spellings: Option<[String; 2]>,
     created: BTreeSet<String>,
     altered: BTreeSet<String>,
     /// The names in views that select `*`, which MySQL expands when it creates the view.
@@ -111,14 +113,26 @@ impl Order {
         if let Some(why) = self.dependent.get(table) {
             return Some(why.clone());
         }
+        if self.reason.is_none()
+            && let Some(both) = other_spelling(table, self.dependent.keys())
+        {
+            self.two_spellings = Some(both);
+        }
         let definition = self.special.get(table)?;
         generated_ids(rows, &definition.columns, definition.numbered.as_ref()?)
     }
 
     fn fill(&mut self, table: &str) {
         if !self.filled.contains(table) {
+            self.compare_with_filled(table);
             self.filled.insert(table.to_owned());
             self.names.insert(table.to_owned());
+        }
+    }
+
+    fn compare_with_filled(&mut self, table: &str) {
+        if self.two_spellings.is_none() {
+            self.two_spellings = other_spelling(table, self.filled.iter());
         }
     }
 
@@ -140,6 +154,14 @@ impl Order {
 
     fn step(&mut self, step: &DumpStep) -> Option<String> {
         self.names.extend(step.names.iter().cloned());
+        if matches!(
+            step.effect,
+            Effect::Truncate | Effect::Drop(ObjectKind::Table)
+        ) {
+            for name in &step.names {
+                self.compare_with_filled(name);
+            }
+        }
         match &step.effect {
             Effect::Session => None,
             Effect::Insert(table) => {
@@ -165,6 +187,19 @@ impl Order {
             Effect::Drop(_) => None,
         }
     }
+}
+
+/// The first of `others` that differs from `name` only in case, and `name`.
+fn other_spelling<'a>(
+    name: &str,
+    mut others: impl Iterator<Item = &'a String>,
+) -> Option<[String; 2]> {
+    // This runs for every INSERT, so ASCII names are compared without allocating.
+    let is_alike = |it: &str| {
+        it.eq_ignore_ascii_case(name) || !name.is_ascii() && NameCase::Insensitive.same(it, name)
+    };
+    let other = others.find(|it| *it != name && is_alike(it))?;
+    Some([other.clone(), name.to_owned()])
 }
 
 fn selects_all(view: &Definition) -> bool {

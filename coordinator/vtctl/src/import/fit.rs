@@ -4,7 +4,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use vt_planner::ddl;
-use vt_sql::{Plan, classify, ddl::ObjectKind};
+use vt_sql::{
+    Plan, classify,
+    ddl::{NameCase, ObjectKind},
+};
 use vt_vschema::CompiledKeyspace;
 
 use crate::dump::{Definition, Severity, Survey};
@@ -26,6 +29,23 @@ pub struct Present {
     pub triggered: BTreeSet<String>,
     /// An import of the same dump was interrupted.
     pub is_resumed: bool,
+    /// Whether the keyspace's servers ignore the case of table names.
+    pub name_case: NameCase,
+}
+
+/// These tables of the keyspace, and also every other spelling that the dump has for one of them.
+pub(super) fn with_dump_spellings(
+    tables: Vec<String>,
+    survey: &Survey,
+    case: NameCase,
+) -> BTreeSet<String> {
+    let keys = BTreeSet::from_iter(tables.iter().map(|it| case.key(it)));
+    let defined = survey.definitions.iter().map(|it| &it.name);
+    let dumped = defined
+        .chain(survey.contents.keys())
+        .chain(&survey.order.names);
+    let spellings = dumped.filter(|it| keys.contains(&case.key(it)));
+    spellings.cloned().chain(tables).collect()
 }
 
 /// Builds an entry of `Present::numbered` from the `Field` and `Extra` columns of SHOW COLUMNS.
@@ -63,6 +83,14 @@ pub fn judge(
     vschema: Option<&CompiledKeyspace>,
     present: &Present,
 ) {
+    if present.name_case == NameCase::Insensitive
+        && let Some([one, other]) = &survey.order.two_spellings
+    {
+        let message = format!(
+            "{one} and {other} are one table under lower_case_table_names: use one spelling in the dump"
+        );
+        survey.remark(Severity::Obstacle, message);
+    }
     let mut defined = BTreeMap::new();
     for definition in std::mem::take(&mut survey.definitions) {
         let what = format!("{} {}", definition.thing.word(), definition.name);

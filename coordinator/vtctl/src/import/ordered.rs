@@ -2,7 +2,7 @@
 //! and open transactions end with the session, and a statement whose outcome is unknown may have run.
 
 use std::{
-    collections::BTreeSet,
+    collections::{BTreeMap, BTreeSet},
     sync::Arc,
     time::{Duration, Instant},
 };
@@ -120,11 +120,20 @@ impl Import<'_> {
 
     /// Counts the rows of the imported tables, because the final counts cannot be derived from the dump's INSERTs.
     async fn count_rows(&mut self) -> anyhow::Result<()> {
-        let mut tables = BTreeSet::new();
+        let (mut tables, case) = (BTreeSet::new(), self.present.name_case);
+        let named = self
+            .survey
+            .order
+            .names
+            .iter()
+            .chain(self.survey.contents.keys());
+        let spellings = BTreeMap::from_iter(named.map(|it| (case.key(it), it)));
         for row in self.link.ask("SHOW FULL TABLES").await? {
             let (name, kind): (String, String) = mysql_async::from_row_opt(row)?;
-            if kind != "VIEW" && self.survey.order.names.contains(&name) {
-                tables.insert(name);
+            if kind != "VIEW"
+                && let Some(&name) = spellings.get(&case.key(&name))
+            {
+                tables.insert(name.clone());
             }
         }
         self.survey.contents.retain(|name, _| tables.contains(name));

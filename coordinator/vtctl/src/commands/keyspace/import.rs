@@ -164,7 +164,7 @@ async fn load(job: &Job, client: &mut Client, global: &Global) -> anyhow::Result
     let mut link = Link::open(login, if exists { name } else { "" }, patience).await?;
     let (dump, mut survey) =
         read(job).map_err(|error| Failure::new(Kind::Usage, format!("{error:#}")))?;
-    let (mut present, vschema) = if exists {
+    let (mut present, mut vschema) = if exists {
         (
             import::look(&mut link, &survey).await?,
             sharding(client, name).await?,
@@ -172,6 +172,9 @@ async fn load(job: &Job, client: &mut Client, global: &Global) -> anyhow::Result
     } else {
         (Present::default(), None)
     };
+    if let Some(vschema) = &mut vschema {
+        vschema.name_case = Some(present.name_case);
+    }
     if survey.check_ids(&dump, &present.numbered)? {
         // The dump must now run statement by statement, which needs more tables to be empty: inspect them again.
         present = import::look(&mut link, &survey).await?;
