@@ -11,11 +11,14 @@ from ..workflow import Workflow
 from .restores import now, restored
 from .splits import start
 
+# No error may contain this text. That of a timeout names the state "ready".
+COPIED = "copied without an error"
+
 
 def outcome_of(begin: Callable[[], Workflow]) -> str:
-    """The error with which a workflow is refused or stops, or else `ready`."""
+    """The error with which a workflow is refused or stops, or else `COPIED`."""
     try:
-        return begin().wait("stopped", "ready")["error"] or "ready"
+        return begin().wait("stopped", "ready")["error"] or COPIED
     except Failure as refusal:
         return str(refusal)
 
@@ -42,7 +45,7 @@ def a_copy_keeps_a_default_exactly_or_is_refused(stage: Stage) -> None:
         "a move with a counter": lambda name: stage.move(name, SECOND, "--method=copy"),
     }
     for what, begin in starts.items():
-        for default, outcome in (("1234567", "would round the default"), ("0.1", "ready")):
+        for default, outcome in (("1234567", "would round the default"), ("0.1", COPIED)):
             stage.end_workflows()
             name = stage.keyspace()
             stage.application(name).run(
