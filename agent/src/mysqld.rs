@@ -9,6 +9,11 @@ use std::{
     path::{Path, PathBuf},
 };
 
+use vt_backup::Server;
+use vt_client::{Account, Address};
+
+use crate::config::Config;
+
 pub mod admin_conn;
 pub mod adopt;
 pub mod binaries;
@@ -129,5 +134,16 @@ impl Layout {
     /// The directory for transactions that were truncated from the binary log.
     pub fn lost_dir(&self) -> PathBuf {
         self.data_dir.join("lost")
+    }
+}
+
+/// This host's mysqld, with the agent's account.
+pub fn own_server(config: &Config) -> Server {
+    Server {
+        address: Address::Socket(Layout::new(&config.data_dir, None).socket()),
+        account: Account {
+            user: ADMIN_USER.to_owned(),
+            password: config.credentials.admin.clone(),
+        },
     }
 }

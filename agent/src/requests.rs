@@ -14,8 +14,7 @@ use self::{
 };
 use crate::{
     config::Config,
-    mysqld::Layout,
-    tasks::workflows::own_server,
+    mysqld::{Layout, own_server},
     uplink::{RequestHandler, Stream, report::TaskChannels},
 };
 

@@ -27,7 +27,9 @@ use vt_store::now_ms;
 use vt_workflow::replicas::{Pace, compare};
 
 use crate::{
-    config::Config, guard::write_durably, mysqld::APP_USER, tasks::workflows::own_server,
+    config::Config,
+    guard::write_durably,
+    mysqld::{APP_USER, own_server},
     uplink::report::Outgoing,
 };
 

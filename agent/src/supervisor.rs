@@ -42,6 +42,7 @@ mod actions;
 mod admin_pool;
 mod disk;
 mod events;
+mod foreign_keys;
 mod install;
 mod locks;
 mod log_names;

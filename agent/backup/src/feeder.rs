@@ -21,6 +21,7 @@ use self::{
 };
 use crate::{
     error::{BackupError, Result},
+    foreign_keys,
     replay::Player,
     server::{Queries as _, SCAN_TIME_MAX},
 };
@@ -48,6 +49,7 @@ pub(crate) async fn roll_forward(
         return Ok(());
     }
     progress.begin("rolling forward", plan.target.subtract(&have).count());
+    foreign_keys::load(server).await?;
     let mut definers = Definers::default();
     definers.equip(server).await?;
     let login = ReplicaLogin::open(&server.version).await?;

@@ -8,6 +8,7 @@ pub mod definition;
 mod error;
 mod feeder;
 mod folder;
+pub mod foreign_keys;
 mod proof;
 mod replay;
 mod restore;

@@ -314,8 +314,14 @@ fn keep_applying(view: &View<'_>, server: &Server) -> Option<NextStep> {
                 "the replication SQL thread has stopped: {text} (error {code})"
             )))
         }
-        _ => Some(view.attempt(Action::StartSqlThread)),
+        _ => await_foreign_keys(view).or_else(|| Some(view.attempt(Action::StartSqlThread))),
     }
+}
+
+/// Waits while a newly started mysqld loads its foreign keys. Call it before each step that lets rows change.
+fn await_foreign_keys(view: &View<'_>) -> Option<NextStep> {
+    (!view.observed.has_loaded_foreign_keys)
+        .then(|| NextStep::blocked("mysqld is opening the tables that have foreign keys"))
 }
 
 /// Marks the tablet as intact again if a relay log that was recorded as at risk turns out to be complete.

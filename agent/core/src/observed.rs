@@ -133,6 +133,14 @@ pub struct Server {
     pub schemas: Option<Schemas>,
 }
 
+impl Server {
+    /// Whether applications or the applier can change rows. Neither can after a start, until the agent allows it.
+    pub fn changes_rows(&self) -> bool {
+        let applies = |channel: &Channel| channel.sql != ThreadState::Off;
+        !self.read_only || self.channel.as_ref().is_some_and(applies)
+    }
+}
+
 /// The user locks and running DDL of clients, which a switchover may wait for.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Holders {
@@ -172,6 +180,8 @@ pub struct Observed {
     pub starved: bool,
     /// Crash recovery has moved table files back, and this mysqld cannot open them. `server` is then `None`.
     pub has_undone_rename: bool,
+    /// This run of mysqld has opened all tables with foreign keys. Until then InnoDB can skip cascades and checks.
+    pub has_loaded_foreign_keys: bool,
 }
 
 impl Observed {

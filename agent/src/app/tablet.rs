@@ -9,7 +9,7 @@ use vt_router::{LocalServer, topology::Topology};
 
 use crate::{
     config::Config,
-    mysqld::{Layout, table_caches::Sizer},
+    mysqld::{Layout, own_server, table_caches::Sizer},
     recovery::Recovery,
     supervisor::Handle,
     tasks::{replay::Archives, workflows},
@@ -24,7 +24,7 @@ pub(super) fn start(
 ) -> anyhow::Result<()> {
     let workflows = workflows::Workflows {
         config_path: std::path::absolute(config_path)?,
-        server: workflows::own_server(config),
+        server: own_server(config),
         line: line.clone(),
         reports: handle.reports.clone(),
         routing: snapshots.subscribe(),

@@ -22,6 +22,7 @@ use super::{
     admin_pool::AdminPool,
     elapsed_ms,
     events::{Duty, Events},
+    foreign_keys::ForeignKeys,
     is_up,
     locks::Locks,
     probes::Probes,
@@ -44,6 +45,7 @@ use crate::{
         binaries::Binaries,
         init::{Init, Passwords},
         my_cnf::{Settings, default_user},
+        own_server,
         service::Service,
         undone_renames::SchemaDirectories,
     },
@@ -109,6 +111,7 @@ pub struct Host {
     events: Events,
     pub(super) locks: Locks,
     tables: Tables,
+    foreign_keys: ForeignKeys,
     widened: Option<RaisedLimit>,
     /// Runs the writes of the marker files that the guard reads.
     pub(super) marks: DiskWrites,
@@ -205,6 +208,7 @@ impl Host {
             old_server: Asking::default(),
             users: Users::new(users, tablet.replica_set.clone()),
             tables: Tables::default(),
+            foreign_keys: ForeignKeys::new(own_server(config)),
             widened: None,
             marks: DiskWrites::default(),
             probes: Arc::new(Probes::start(layout.clone(), writer, cancel)),
@@ -301,6 +305,7 @@ impl Host {
             not_copied: Default::default(),
             starved: false,
             has_undone_rename: false,
+            has_loaded_foreign_keys: false,
         };
         self.probes.look(&mut observed);
         note_process(&mut observed, &self.status);
@@ -316,6 +321,7 @@ impl Host {
         }
         if !is_up(&observed.process) {
             self.pool.clear();
+            self.foreign_keys.forget();
             self.forget_schemas();
             self.silent = None;
             self.unanswered = None;
@@ -332,12 +338,12 @@ impl Host {
             Ok(server) => {
                 self.unanswered = None;
                 self.before_start = None;
+                observed.has_loaded_foreign_keys = self.foreign_keys.look(life, &server);
                 observed.server = Some(server);
                 observed.starved = self.known.senders.is_busy();
                 let socket = self.layout.socket();
                 observed.users = self.users.look(life, &socket, &self.credentials);
-                let admin = &self.credentials.admin;
-                observed.not_copied = self.tables.look(life, &socket, admin);
+                observed.not_copied = self.tables.look(life, &socket, &self.credentials.admin);
                 self.answered = Some(life);
                 self.pool.keep_spare().await;
             }

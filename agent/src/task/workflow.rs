@@ -11,8 +11,8 @@ use vt_workflow::{Peer, Process};
 
 use crate::{
     config::Config,
-    mysqld::APP_USER,
-    tasks::{frames, workflows::own_server},
+    mysqld::{APP_USER, own_server},
+    tasks::frames,
 };
 
 /// Runs the workflow, and returns when the agent closes its socket.

@@ -12,7 +12,6 @@ use anyhow::Context as _;
 use tokio::{sync::watch, time::sleep};
 use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
 use vt_backup::Server;
-use vt_client::{Account, Address};
 use vt_proto::{
     desired::Desired,
     report::{MysqldState, Report},
@@ -22,24 +21,9 @@ use vt_proto::{
 };
 
 use super::{child, frames, usage};
-use crate::{
-    config::Config,
-    mysqld::{ADMIN_USER, Layout},
-    uplink::report::{Outgoing, TaskChannels},
-};
+use crate::uplink::report::{Outgoing, TaskChannels};
 
 const RESTART_PAUSE: Duration = Duration::from_secs(1);
-
-/// This host's mysqld, with the agent's account.
-pub fn own_server(config: &Config) -> Server {
-    Server {
-        address: Address::Socket(Layout::new(&config.data_dir, None).socket()),
-        account: Account {
-            user: ADMIN_USER.to_owned(),
-            password: config.credentials.admin.clone(),
-        },
-    }
-}
 
 pub struct Workflows {
     pub config_path: PathBuf,

@@ -336,6 +336,7 @@ pub(crate) mod tests {
             not_copied: Default::default(),
             starved: false,
             has_undone_rename: false,
+            has_loaded_foreign_keys: true,
         };
         let step = NextStep {
             action: None,

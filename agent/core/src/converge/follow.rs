@@ -7,7 +7,9 @@ use vt_proto::{
     report::ThreadState,
 };
 
-use super::{NextStep, View, keep_applying, running, settle_accounts, settle_users};
+use super::{
+    NextStep, View, await_foreign_keys, keep_applying, running, settle_accounts, settle_users,
+};
 use crate::{
     action::Action,
     observed::{Channel, Observed, Server},
@@ -46,7 +48,10 @@ pub(super) fn step(view: &View<'_>, follow: &Follow) -> NextStep {
     if let Some(channel) = channel.filter(|it| it.foreign.is_none() || it.source != follow.source) {
         return drop_channel(view, server, channel);
     }
-    let start = || view.attempt(Action::FollowOldServer(Box::new(follow.clone())));
+    let start = || {
+        await_foreign_keys(view)
+            .unwrap_or_else(|| view.attempt(Action::FollowOldServer(Box::new(follow.clone()))))
+    };
     let has_data = server.executed.contains(&follow.base);
     // Record now that no acknowledged write is missing here, as a failover of the first primary needs that record.
     if has_data && view.persisted.replaced && view.persisted.clone_reason.is_none() {

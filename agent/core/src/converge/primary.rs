@@ -4,8 +4,8 @@
 use vt_proto::{desired::SchemaTask, epoch::Incarnation, gtid::GtidSet, report::ThreadState};
 
 use super::{
-    NextStep, View, answering, keep_applying, settle_accounts, settle_users, start,
-    unsettled_accounts,
+    NextStep, View, answering, await_foreign_keys, keep_applying, settle_accounts, settle_users,
+    start, unsettled_accounts,
 };
 use crate::{
     action::{Action, Work},
@@ -88,7 +88,7 @@ fn open(
             },
         );
     }
-    if let Some(step) = drain(view, order, server) {
+    if let Some(step) = drain(view, order, server).or_else(|| await_foreign_keys(view)) {
         return step;
     }
     if view.observed.fence_marker.is_some() {

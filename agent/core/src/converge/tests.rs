@@ -24,6 +24,7 @@ mod applier;
 mod copy;
 mod disk;
 mod follow;
+mod foreign_keys;
 mod forgotten;
 mod model;
 mod pace;
@@ -150,6 +151,7 @@ impl Host {
                 not_copied: Default::default(),
                 starved: false,
                 has_undone_rename: false,
+                has_loaded_foreign_keys: true,
             },
             persisted: Persisted {
                 cluster_id: Some("c".into()),

@@ -129,6 +129,7 @@ fn a_primary_without_a_data_directory_is_not_reported_as_starting() {
         not_copied: Default::default(),
         starved: false,
         has_undone_rename: false,
+        has_loaded_foreign_keys: true,
     };
     let state = |observed: &Observed, persisted: &Persisted, goal: Goal| {
         mysqld_state(observed, persisted, Some(&desired(goal)))

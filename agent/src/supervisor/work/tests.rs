@@ -160,6 +160,7 @@ impl Pair {
             not_copied: Default::default(),
             starved: false,
             has_undone_rename: false,
+            has_loaded_foreign_keys: true,
         };
         memory.follow(&desired, now_ms);
         memory.look(&observed, now_ms);

@@ -227,6 +227,8 @@ impl Host {
             not_copied: Default::default(),
             starved: self.is_slow(now_ms),
             has_undone_rename: false,
+            // The model has no tables, and counts this wait as a part of the start.
+            has_loaded_foreign_keys: true,
         }
     }
 

@@ -14,7 +14,7 @@ fn at(offset: u64) -> Position {
 
 impl Host {
     /// A host that has imported a dump of a read-only server without GTIDs, and has caught up with it.
-    fn following() -> Self {
+    pub(super) fn following() -> Self {
         let mut host = Self::replica();
         host.order(5, Goal::Standby);
         host.now_ms += 1_000;
