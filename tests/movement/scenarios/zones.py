@@ -9,7 +9,7 @@ from ..copies import back_up, catch_up, plain_replica
 from ..expect import PATIENCE_SECONDS, Cases, Failure, contains, equal, fails
 from ..stage import Stage, scenario, vschema_of
 from .moves import COPY
-from .over_shards import ONLINE, alter_online
+from .over_shards import ONLINE, alter_online, sharded
 from .restores import now, restored
 from .streams import Consumer
 
@@ -230,3 +230,23 @@ def a_replica_of_a_stream_keeps_times_in_the_hour_that_repeats(stage: Stage) -> 
         contains(consumer.read(), "a workflow switched")
         consumer = Consumer(stage, name, "*")
     workflow.finish("cancel")
+
+
+@scenario(274)
+def a_small_table_keeps_times_in_the_hour_that_repeats(stage: Stage) -> None:
+    instants = [1761438600, 1761442200]
+    for name in (stage.keyspace(), sharded(stage, "t")[0]):
+        session, in_utc = stage.application(name), stage.application(name)
+        session.run("CREATE TABLE t (id INT PRIMARY KEY, n INT, at TIMESTAMP NULL)", "INSERT INTO t VALUES (5, 5, '2025-07-01')")
+
+        def method(clauses: str, name: str = name) -> str:
+            return stage.apply(name, f"ALTER TABLE t {clauses}", "--dry-run")[0]["method"]
+
+        equal(method("MODIFY n BIGINT"), "direct", "the method without such a time")
+        in_utc.run("SET time_zone = '+00:00'", "INSERT INTO t VALUES (1, 1, '2025-10-26 00:30:00'), (4, 4, '2025-10-26 01:30:00')")
+        for clauses in ("FORCE", "ADD KEY (n)", "MODIFY at DATETIME", "DROP at, MODIFY n BIGINT"):
+            equal(method(clauses), "direct", f"the method of {clauses}, which moves no time")
+        with fails("daylight saving time"):
+            stage.apply(name, "ALTER TABLE t ADD day DATE AS (DATE(at)) STORED", "--strategy=online")
+        stage.apply(name, "ALTER TABLE t MODIFY n BIGINT")
+        equal(session.column("SELECT UNIX_TIMESTAMP(at) FROM t WHERE id < 5 ORDER BY id"), instants, "the times after `schema apply`")

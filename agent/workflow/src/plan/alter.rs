@@ -150,6 +150,16 @@ fn converts_times(flow: &Flow, target: &Table) -> bool {
         || flow.extra().iter().any(has_local_default)
 }
 
+/// The columns of `before` that are a TIMESTAMP both before and after the change.
+pub fn kept_timestamps(change: &TableChange, before: &Table, after: &Table) -> Vec<String> {
+    let is_kept = |old: &&Column| {
+        let new = change.new_name(&old.name).and_then(|it| after.column(&it));
+        new.is_some_and(|new| [*old, new].iter().all(|it| type_name(it) == "timestamp"))
+    };
+    let kept = before.columns.iter().filter(is_kept);
+    kept.map(|it| it.name.clone()).collect()
+}
+
 #[cfg(test)]
 mod tests {
     use vt_sql::LexOptions;
@@ -189,6 +199,28 @@ mod tests {
             sql(&back),
             "INSERT INTO x.t (id, a, c) SELECT k, b, 0 FROM s WHERE TRUE"
         );
+    }
+
+    #[test]
+    fn only_columns_that_stay_a_timestamp_count_as_kept_timestamps() {
+        let old = [
+            "a timestamp",
+            "b timestamp(3)",
+            "c timestamp",
+            "d timestamp",
+            "e datetime",
+        ];
+        let new = [
+            "a timestamp",
+            "x timestamp(6)",
+            "c timestamp",
+            "d datetime",
+            "e timestamp",
+        ];
+        let sql = "ALTER TABLE t CHANGE b x TIMESTAMP(6), DROP c, ADD c TIMESTAMP, MODIFY d DATETIME, MODIFY e TIMESTAMP";
+        let change = TableChange::parse(sql, &LexOptions::default()).unwrap();
+        let kept = kept_timestamps(&change, &table(&old, &[]), &table(&new, &[]));
+        assert_eq!(kept, ["a", "b"]);
     }
 
     #[test]

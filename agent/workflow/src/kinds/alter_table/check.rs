@@ -17,6 +17,8 @@ use crate::plan::table::literal;
 const SMALL_BYTES_MAX: u64 = 8 << 20;
 /// The most checks at a time on one server.
 const CHECKS_MAX: usize = 16;
+const SHIFTS_TIMES: &str = "MySQL's own ALTER TABLE moves the table's TIMESTAMP values in the hour that repeats \
+    when daylight saving time ends";
 
 pub async fn check(alter: &AlterTable, session: &mut Session, job: &Job) -> Result<Checked> {
     let (change, mut checked) = (
@@ -48,6 +50,7 @@ pub async fn check(alter: &AlterTable, session: &mut Session, job: &Job) -> Resu
         record: workflow::AlterTable::of(&alter.0.statement),
         checked,
         needs_copy: false,
+        copied_timestamps: Vec::new(),
     };
     let is_foreign = change
         .parent_schemas()
@@ -59,6 +62,7 @@ pub async fn check(alter: &AlterTable, session: &mut Session, job: &Job) -> Resu
     };
     session.drop_schema(0, &schema).await?;
     let method = rehearsal.note(tried)?.unwrap_or(Method::Online);
+    let would_shift = is_small && rehearsal.would_shift_times(session, &change).await?;
     let Rehearsal {
         mut checked,
         mut record,
@@ -73,7 +77,10 @@ pub async fn check(alter: &AlterTable, session: &mut Session, job: &Job) -> Resu
     // MySQL cannot widen a referenced column, and would number the rows differently on each replica.
     let must_copy = method == Method::Online
         && (!record.further_statements.is_empty() || needs_copy && counted > 0);
-    checked.set_method(if is_small && !must_copy {
+    if would_shift && method == Method::Blocking {
+        checked.problems.push(SHIFTS_TIMES.to_owned());
+    }
+    checked.set_method(if is_small && !must_copy && !would_shift {
         Method::Direct
     } else {
         method

@@ -17,8 +17,8 @@ use crate::plan::{
 /// After this many instant changes, MySQL before 9.1 has to rebuild a table.
 const ROW_VERSIONS_MAX: u64 = 64;
 
-/// The cheapest method for a large table. Fails with MySQL's error if that refuses the statement. The schema of `trial`
-/// must be empty.
+/// The cheapest method for a large table, or `Blocking` if MySQL itself would copy its rows. Fails with MySQL's error if
+/// that refuses the statement. The schema of `trial` must be empty.
 pub async fn method(
     session: &mut Session,
     trial: &Copies<'_>,
@@ -64,7 +64,7 @@ pub async fn method(
     trial
         .alter_leniently(session, &trial.settings, table, &sql)
         .await?;
-    Ok(Method::Online)
+    Ok(Method::Blocking)
 }
 
 /// Creates the table, its parents, and one child for each list of referenced columns.

@@ -5,6 +5,7 @@ use vt_proto::{
     workflow,
 };
 use vt_sql::LexOptions;
+use vt_sql::base_table::NOT_A_VIEW;
 use vt_sql::ddl::{Divergence, TableChange};
 
 use super::copies::Copies;
@@ -17,10 +18,11 @@ use crate::error::{Error, Result};
 use crate::frame::dictionary::is_named;
 use crate::frame::session::Session;
 use crate::plan::{
+    alter::kept_timestamps,
     cascades::graph::Graph,
     flow::Flow,
     identity::UNINDEXED_ROWS_MAX,
-    table::{Name, joined, literal},
+    table::{Name, joined, literal, quoted},
     ties::{Ties, widen},
 };
 
@@ -38,6 +40,8 @@ pub struct Rehearsal<'a> {
     pub checked: Checked,
     /// The statement adds an AUTO_INCREMENT column.
     pub needs_copy: bool,
+    /// The TIMESTAMP columns whose values MySQL's own ALTER TABLE would pass through the session's time zone.
+    pub copied_timestamps: Vec<String>,
 }
 
 impl Rehearsal<'_> {
@@ -121,10 +125,39 @@ impl Rehearsal<'_> {
             Err(error) if widens && error.code().is_some_and(|it| BREAKS_KEY.contains(&it)) => {
                 Method::Online
             }
+            Ok(Method::Blocking) => {
+                self.copied_timestamps = kept_timestamps(change, &before, &after);
+                Method::Online
+            }
             other => other?,
         };
         self.note(copied)?;
         Ok(found)
+    }
+
+    /// Whether MySQL's own ALTER TABLE would move a TIMESTAMP value, as it does in the hour that repeats when daylight
+    /// saving time ends. Reads the whole table.
+    pub async fn would_shift_times(
+        &self,
+        session: &mut Session,
+        change: &TableChange,
+    ) -> Result<bool> {
+        if self.copied_timestamps.is_empty() {
+            return Ok(false);
+        }
+        let shifts = self.copied_timestamps.iter().map(|it| {
+            let column = quoted(it);
+            format!("UNIX_TIMESTAMP({column}) <> UNIX_TIMESTAMP(CAST({column} AS DATETIME(6)))")
+        });
+        let (shifts, settings) = (joined(shifts, " OR "), &self.copies.settings);
+        for home in &self.job.places.old_homes {
+            let name = Name::new(home, &change.table);
+            let sql = format!("SELECT 1 FROM {name} {NOT_A_VIEW} WHERE {shifts} LIMIT 1");
+            if !session.rows_with(settings, &sql).await?.is_empty() {
+                return Ok(true);
+            }
+        }
+        Ok(false)
     }
 
     /// Plans the copy in both directions, and creates the triggers as a switch would. `ties` are those of the user's
