@@ -3,6 +3,7 @@
 //! and the changes that the leading coordinator is asked to apply.
 
 mod audit;
+mod cascades;
 mod facts;
 mod proofs;
 mod renames;
@@ -23,6 +24,7 @@ use vt_proto::wire::{AgentRequest, AlterVschema, DefinitionCheck, TablesChanged,
 use vt_sql::{LexOptions, splice::quoted_name};
 use vt_vschema::{CompiledKeyspace, CompiledTable, Keyspace, OWN_LOOKUP_SUFFIX};
 
+pub use self::cascades::{deleted_tables, may_delete_from_several};
 pub use self::facts::Inspector;
 pub use self::renames::Renaming;
 use super::Shared;

@@ -6,6 +6,7 @@
 
 pub mod alter;
 pub mod databases;
+pub mod deletes;
 pub mod diagnostics;
 pub mod engine;
 mod explain;

@@ -27,10 +27,12 @@ use crate::analysis::reports::keep_reports;
 use crate::analysis::{Analysis, analyse};
 use crate::backend::sink::Goal;
 use crate::backend::{Failure, PreparedUse, Request};
+use crate::definitions::may_delete_from_several;
 use crate::error::RouterError;
 use crate::execute::has_limits;
 use crate::local::LocalReply;
 use crate::local::alter::OnlineAlter;
+use crate::local::deletes::check_delete;
 use crate::local::engine::warn_of_engine;
 use crate::observe::metrics::QueryKind;
 use crate::pool::place::ServerPlace;
@@ -175,6 +177,9 @@ impl Session {
         }
         if is_ddl && let Some(reply) = Box::pin(self.alter_online(sql)).await? {
             return self.reply(reply, sequence).await;
+        }
+        if request.may_write && may_delete_from_several(sql, &self.state.common.lex) {
+            Box::pin(check_delete(&mut self.executor(), sql)).await?;
         }
         let asks_router =
             self.context.diagnostics.is_some() && request.traits.intersects(Traits::ASKS_BACK);

@@ -13,6 +13,7 @@ use vt_sql::{Kind, LexOptions, Traits};
 use super::shard_statements::ShardStatements;
 use crate::analysis::{Analysis, analyse, is_query};
 use crate::catalog::CachedPlan;
+use crate::definitions::may_delete_from_several;
 use crate::local::LocalStatement;
 use crate::observe::digests::DigestId;
 use crate::session::Session;
@@ -145,7 +146,8 @@ fn examine(session: &Session, sql: &[u8]) -> Option<Known> {
     }
     session.admission().check_query(&analysis, sql).ok()?;
     let is_redirected = session.rewriter().suspect(sql, &analysis.schemas).is_some();
-    if is_redirected || LocalStatement::of(&analysis, sql).is_some() {
+    let needs_check = may_delete_from_several(sql, &state.common.lex);
+    if is_redirected || needs_check || LocalStatement::of(&analysis, sql).is_some() {
         return None;
     }
     analysis.schemas = Vec::new();

@@ -1,0 +1,48 @@
+"""A DELETE from both a parent and its cascading child stops MySQL's replicas, so routers refuse it."""
+
+from pymysql.constants import CLIENT
+
+from ..expect import equal, fails
+from ..stage import Stage, scenario
+from .alters import connect, run_prepared
+from .over_shards import sharded
+
+KEY = "FOREIGN KEY (id) REFERENCES {} (id) ON DELETE CASCADE"
+SCHEMA = (
+    "CREATE TABLE parent (id INT PRIMARY KEY)",
+    f"CREATE TABLE child (id INT PRIMARY KEY, {KEY.format('parent')})",
+    f"CREATE TABLE grandchild (id INT PRIMARY KEY, {KEY.format('child')})",
+    "CREATE TABLE other (id INT PRIMARY KEY)",
+)
+TABLES = ("parent", "child", "grandchild", "other")
+BOTH = "DELETE parent, child FROM parent STRAIGHT_JOIN child USING (id) WHERE parent.id = 1"
+REFUSAL = ("1235", "would stop the replicas")
+
+
+@scenario(276, own_cluster=(2, 2))
+def a_delete_from_both_ends_of_a_cascade_is_refused(stage: Stage) -> None:
+    for name in (stage.keyspace(), sharded(stage, *TABLES)[0]):
+        session = connect(stage, name, client_flag=CLIENT.MULTI_STATEMENTS)
+        session.run(*SCHEMA, *(f"INSERT INTO {it} VALUES (1), (2), (3), (4)" for it in TABLES), f"SET @text = '{BOTH}'")
+        # The first is sent twice, because a known statement may take another path through the router.
+        for statements in (
+            [BOTH],
+            [BOTH],
+            [f"DELETE FROM p, g USING {name}.parent p JOIN grandchild g ON g.id = p.id WHERE p.id = 1"],
+            [f"{BOTH}; DO 1"],
+            [f"PREPARE s FROM '{BOTH}'", "EXECUTE s"],
+            ["PREPARE s FROM @text", "EXECUTE s"],
+        ):
+            with fails(*REFUSAL):
+                session.run(*statements)
+        with fails(*REFUSAL):
+            run_prepared(session, BOTH)
+        session.run("BEGIN", "DELETE parent, other FROM parent JOIN other USING (id) WHERE parent.id = 1")
+        with fails(*REFUSAL):
+            session.run(BOTH)
+        session.run("DELETE parent FROM parent, child WHERE child.id = parent.id AND parent.id = 2", "COMMIT")
+        session.run("SET foreign_key_checks = OFF", BOTH.replace("= 1", "= 3"))
+        equal([session.column(f"SELECT id FROM {it} ORDER BY id") for it in TABLES], [[4], [4], [3, 4], [2, 3, 4]], "the rows that are left")
+    for replica_set in stage.cluster.sets:
+        # This fails unless the replica has applied everything.
+        list(stage.cluster.servers(replica_set))
