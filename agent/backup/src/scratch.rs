@@ -74,6 +74,8 @@ const OPTIONS: &[&str] = &[
     "--loose-replica-parallel-type=LOGICAL_CLOCK",
     "--replica-preserve-commit-order=ON",
     "--innodb-buffer-pool-size=256M",
+    // Tables that may get children must stay open: see `foreign_keys`.
+    "--table-definition-cache=16384",
     "--innodb-buffer-pool-load-at-startup=OFF",
     // Durability is not needed: after a crash the restore starts over from the store.
     "--innodb-flush-log-at-trx-commit=0",

@@ -4,7 +4,7 @@
 //! tables do not fit into that, a query over all shards opens each of them again, and takes ten times as long.
 
 use std::{
-    path::PathBuf,
+    path::{Path, PathBuf},
     time::{Duration, Instant},
 };
 
@@ -108,15 +108,10 @@ pub struct Sizer {
 
 impl Sizer {
     pub async fn run(self) {
-        let wanted = RefreshKind::nothing().with_memory(MemoryRefreshKind::nothing().with_ram());
-        let memory_bytes = System::new_with_specifics(wanted).map_or(0, |it| it.total_memory());
         let mut before: Option<(Caches, Instant)> = None;
         loop {
             let started = Instant::now();
-            let adjusted = self.adjust(memory_bytes).await;
-            let now = adjusted
-                .inspect_err(|error| tracing::debug!(%error, "cannot size mysqld's table caches"))
-                .ok();
+            let now = try_adjust(&self.socket, &self.password, self.include.as_deref()).await;
             let both = now.as_ref().zip(before);
             let overflow = both.and_then(|(now, (before, at))| now.overflow(&before, started - at));
             self.overflow.send_replace(overflow);
@@ -125,47 +120,68 @@ impl Sizer {
             sleep((took * PAUSE_FACTOR).clamp(PERIOD, 12 * PERIOD)).await;
         }
     }
+}
 
-    /// Raises the settings that are too small. Returns the state before that.
-    async fn adjust(&self, memory_bytes: u64) -> Result<Caches, AdminError> {
-        let mut conn = AdminConn::connect(&self.socket, self.password.expose()).await?;
-        let row = conn.row_within(STATE, COUNT_TIME_MAX).await?;
-        let number = |at| {
-            row.as_ref()
-                .and_then(|it| it.get_opt(at)?.ok())
-                .unwrap_or(0)
-        };
-        let caches = Caches {
-            tables: number(0),
-            open: number(1),
-            instances: number(2),
-            definitions: number(3),
-            innodb_files: number(4),
-            files_max: number(5),
-            connections: number(6),
-            overflows: number(7),
-        };
-        for (name, value) in caches.changes(memory_bytes) {
-            if include_sets(&include_text(self.include.as_deref()), name) {
-                continue;
-            }
-            let sql = match name {
-                "innodb_open_files" => format!("DO innodb_set_open_files_limit({value})"),
-                _ => format!("SET GLOBAL {name} = {value}"),
-            };
-            match conn.execute(&sql).await {
-                Ok(()) => tracing::info!(
-                    name,
-                    value,
-                    tables = caches.tables,
-                    "raised a setting of mysqld for its tables"
-                ),
-                // Before 8.0.28, MySQL cannot change `innodb_open_files` while it runs.
-                Err(error) => tracing::debug!(name, %error, "cannot raise a setting of mysqld"),
-            }
+/// Makes the caches large enough now, without waiting for the [`Sizer`]. A failure is only logged.
+pub async fn enlarge(socket: &Path, password: &Secret, include: Option<&Path>) {
+    try_adjust(socket, password, include).await;
+}
+
+async fn try_adjust(socket: &Path, password: &Secret, include: Option<&Path>) -> Option<Caches> {
+    let adjusted = adjust(socket, password, include).await;
+    adjusted
+        .inspect_err(|error| tracing::debug!(%error, "cannot size mysqld's table caches"))
+        .ok()
+}
+
+fn memory_bytes() -> u64 {
+    let wanted = RefreshKind::nothing().with_memory(MemoryRefreshKind::nothing().with_ram());
+    System::new_with_specifics(wanted).map_or(0, |it| it.total_memory())
+}
+
+/// Raises the settings that are too small. Returns the state before that.
+async fn adjust(
+    socket: &Path,
+    password: &Secret,
+    include: Option<&Path>,
+) -> Result<Caches, AdminError> {
+    let mut conn = AdminConn::connect(socket, password.expose()).await?;
+    let row = conn.row_within(STATE, COUNT_TIME_MAX).await?;
+    let number = |at| {
+        row.as_ref()
+            .and_then(|it| it.get_opt(at)?.ok())
+            .unwrap_or(0)
+    };
+    let caches = Caches {
+        tables: number(0),
+        open: number(1),
+        instances: number(2),
+        definitions: number(3),
+        innodb_files: number(4),
+        files_max: number(5),
+        connections: number(6),
+        overflows: number(7),
+    };
+    for (name, value) in caches.changes(memory_bytes()) {
+        if include_sets(&include_text(include), name) {
+            continue;
         }
-        Ok(caches)
+        let sql = match name {
+            "innodb_open_files" => format!("DO innodb_set_open_files_limit({value})"),
+            _ => format!("SET GLOBAL {name} = {value}"),
+        };
+        match conn.execute(&sql).await {
+            Ok(()) => tracing::info!(
+                name,
+                value,
+                tables = caches.tables,
+                "raised a setting of mysqld for its tables"
+            ),
+            // Before 8.0.28, MySQL cannot change `innodb_open_files` while it runs.
+            Err(error) => tracing::debug!(name, %error, "cannot raise a setting of mysqld"),
+        }
     }
+    Ok(caches)
 }
 
 #[cfg(test)]
