@@ -319,11 +319,7 @@ impl Host {
             observed.process = process;
         }
         if !is_up(&observed.process) {
-            self.pool.clear();
-            self.foreign_keys.forget();
-            self.forget_schemas();
-            self.silent = None;
-            self.unanswered = None;
+            self.forget_exited_mysqld();
             return observed;
         }
         let life = observed.incarnation;
@@ -356,6 +352,14 @@ impl Host {
         }
         self.probes.look(&mut observed);
         observed
+    }
+
+    fn forget_exited_mysqld(&mut self) {
+        self.pool.clear();
+        self.foreign_keys.forget();
+        self.forget_schemas();
+        self.silent = None;
+        self.unanswered = None;
     }
 
     fn has_recovered_ddl(&self) -> bool {

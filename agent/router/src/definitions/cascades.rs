@@ -88,7 +88,7 @@ impl Inspector<'_> {
     /// Fails if one statement must not delete from all these tables of the keyspace.
     pub async fn check_deletion(&self, tables: &[&str]) -> Result<(), Failure> {
         let shard = &self.keyspace().shards[0];
-        let schema = vt_sql::value::string("utf8mb4", shard.schema.as_str().as_bytes());
+        let schema = vt_sql::value::string("utf8mb4", shard.schema.as_bytes());
         let sql = format!(
             "SELECT referenced_table_name, table_name FROM information_schema.referential_constraints \
              WHERE constraint_schema = {schema} AND unique_constraint_schema = {schema} AND delete_rule = 'CASCADE'"
