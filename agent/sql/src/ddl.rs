@@ -9,6 +9,7 @@
 mod alter;
 mod clause;
 mod divergence;
+pub mod file_names;
 mod item;
 mod names;
 mod settings;

@@ -1,7 +1,11 @@
 """Tables whose names are longer on disk than in SQL. Renaming them carelessly crashes mysqld."""
 
+import re
+
+import pymysql
+
 from ..cluster import MAIN, SECOND, Cluster
-from ..expect import equal
+from ..expect import equal, fails
 from ..names import quoted
 from ..stage import Stage, scenario, vschema_of
 from .restarts import restart_replicas
@@ -83,3 +87,27 @@ def a_sharded_child_with_spaces_in_its_name_is_switched_without_a_crash(stage: S
         for replica_set in (MAIN, SECOND):
             list(stage.cluster.servers(replica_set))
         equal(processes(stage.cluster), before, f"the processes of mysqld after the {kind}")
+
+
+@scenario(277, own_cluster=(1, 2))
+def a_rename_that_would_crash_mysqld_is_refused_with_a_way_that_works(stage: Stage) -> None:
+    cluster, before = stage.cluster, processes(stage.cluster)
+    for table, wanted in (("a b c", "abcdefghijkl"), ("a-b-c-d-e-f-g", "a" * 36), ("注文表", "order_lines_old"), ("заказчики", "customers_of_the_old_shop")):
+        name = stage.keyspace()
+        create_tables(stage, name, table)
+        session, rename = stage.application(name), f"RENAME TABLE {quoted(table)} TO {wanted}"
+        for sql in (rename, f"ALTER TABLE {name}.{quoted(table)} RENAME TO {name}.{wanted}", f"PREPARE s FROM '{rename}'"):
+            with fails("1235", "can crash MySQL"):
+                session.run(sql, "EXECUTE s")
+        with fails("can crash MySQL"):
+            stage.apply(name, rename)
+        try:
+            session.run(rename)
+        except pymysql.MySQLError as refusal:
+            interim = re.findall("Rename it to (`.*`) first", refusal.args[1])[0]
+        session.run(f"RENAME TABLE {quoted(table)} TO {interim}, {interim} TO {wanted}", "DELETE FROM top WHERE id = 1")
+        for alias, server in cluster.servers():
+            equal(server.value(f"SELECT COUNT(*) FROM {name}.bottom"), 3, f"the grandchildren on {alias}")
+        # Without such a key, the same rename is harmless.
+        session.run(f"DROP TABLE bottom, {wanted}", f"CREATE TABLE {quoted(table)} (id INT PRIMARY KEY)", rename)
+    equal(processes(cluster), before, "the processes of mysqld")

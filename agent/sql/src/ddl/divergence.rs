@@ -1,9 +1,11 @@
 //! Finds an ALTER TABLE that would give replicas other values than the primary. MySQL replicates its text, and each
 //! server computes the rows by itself. MySQL refuses some such statements itself, such as `ADD c ... DEFAULT (UUID())`.
+//! It also finds a rename that would crash the servers.
 
 use super::clause::Action;
-use super::statement::DdlStatement;
-use super::words::Words;
+use super::file_names::{interim_name, may_overrun_key_name};
+use super::statement::{DdlStatement, ObjectKind, Operation};
+use super::words::{ObjectName, Words};
 use crate::LexOptions;
 use crate::cursor::Cursor;
 use crate::splice::quoted_name;
@@ -30,6 +32,8 @@ pub struct Divergence {
     row: Option<String>,
     /// A column that another table's foreign key must refer to. The table then need not have rows.
     referenced: Option<String>,
+    /// The statement renames the table, which must have a foreign key with a generated name. It need not have rows.
+    is_rename: bool,
     reason: String,
 }
 
@@ -100,6 +104,45 @@ impl Divergence {
             }
         }
         found.retain(|it| !it.is_deferred || it.session.is_none() && it.definition.is_none());
+        found.extend(Self::of_table_names(&DdlStatement::of_tokens(sql, items)));
+        found
+    }
+
+    fn of_table_names(statement: &DdlStatement<'_>) -> Vec<Self> {
+        let renames = match (statement.operation, statement.object) {
+            (Operation::Rename, ObjectKind::Table) => {
+                Vec::from_iter(statement.names.chunks_exact(2).map(|it| (&it[0], &it[1])))
+            }
+            (Operation::Alter, ObjectKind::Table) => {
+                Vec::from_iter(statement.actions().filter_map(|action| match action {
+                    Action::RenameTable(to) => Some((statement.names.first()?, to)),
+                    _ => None,
+                }))
+            }
+            _ => Vec::new(),
+        };
+        // Each new name, with the name that its table had before the statement.
+        let (mut origins, mut found) = (Vec::<(_, &ObjectName)>::new(), Vec::new());
+        for (from, to) in renames {
+            let ((old_schema, old), (new_schema, new)) = (from.texts(), to.texts());
+            let earlier = origins.iter().rfind(|it| it.0 == from.texts());
+            let origin = earlier.map_or(from, |it| it.1);
+            origins.push((to.texts(), origin));
+            if may_overrun_key_name(&old, &new, old_schema != new_schema) {
+                let (schema, table) = origin.texts();
+                let interim = quoted_name(&interim_name(&old, &new));
+                found.push(Self {
+                    schema,
+                    table,
+                    is_rename: true,
+                    reason: format!(
+                        "Rename it to {interim} first, and then to {}",
+                        quoted_name(&new)
+                    ),
+                    ..Self::default()
+                });
+            }
+        }
         found
     }
 
@@ -227,6 +270,10 @@ impl Divergence {
             format!("SELECT COUNT(*) FROM information_schema.columns WHERE table_schema = {schema_text} AND table_name = {table_text} HAVING {condition} LIMIT 1")
         });
         let last = match &self.referenced {
+            _ if self.is_rename => format!(
+                "SELECT 1 FROM information_schema.referential_constraints WHERE constraint_schema = {schema_text} \
+                 AND table_name = {table_text} AND INSTR(LOWER(constraint_name), '_ibfk_') LIMIT 1"
+            ),
             Some(column) => format!(
                 "SELECT 1 FROM information_schema.key_column_usage WHERE referenced_table_schema = {schema_text} \
                  AND referenced_table_name = {table_text} AND referenced_column_name = {} \
@@ -247,6 +294,12 @@ impl Divergence {
     pub const MISSING: [u16; 3] = [1049, 1054, 1146];
 
     pub fn refusal(&self) -> String {
+        if self.is_rename {
+            return format!(
+                "this rename of table {} can crash MySQL, because it has a foreign key with a generated name. {}",
+                self.table, self.reason
+            );
+        }
         format!(
             "ALTER TABLE {} would make the replicas differ from the primary, because {}",
             self.table, self.reason
@@ -301,6 +354,30 @@ mod tests {
                 .find(|it| !it.is_remote())
                 .map(|it| it.refusal().contains(advice.unwrap_or_default()));
             assert_eq!(said, advice.map(|_| true), "{clauses}");
+        }
+    }
+
+    #[test]
+    fn a_rename_that_can_crash_mysql_is_detected_for_the_table_that_it_began_with() {
+        for (sql, tables) in [
+            ("RENAME TABLE x TO y, `a-b` TO a_and_b", "a-b"),
+            ("RENAME TABLES `a-b` TO a_and_b", "a-b"),
+            ("ALTER TABLE s.`a-b` ADD c INT, RENAME TO s.a_and_b", "a-b"),
+            ("RENAME TABLE t TO `t-`, `t-` TO t_2", "t"),
+            (
+                "RENAME TABLE `a-b` TO `a_and_b-`, `a_and_b-` TO a_and_b",
+                "",
+            ),
+            ("RENAME TABLE orders TO other.old_orders", ""),
+            ("RENAME TABLE `a-b`", ""),
+        ] {
+            let found = Divergence::find(sql, &LexOptions::default());
+            let renames = found.iter().filter(|it| it.is_rename);
+            assert_eq!(
+                String::from_iter(renames.map(|it| it.table.as_str())),
+                tables,
+                "{sql}"
+            );
         }
     }
 

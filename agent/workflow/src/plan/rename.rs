@@ -1,28 +1,8 @@
-//! Writes the clauses of RENAME TABLE so that they do not crash MySQL.
-//!
-//! A foreign key with a generated name, such as `t_ibfk_1`, is renamed with its table. InnoDB overruns that name's
-//! buffer if the table's name gets longer while its file name does not. A file name takes up to five bytes for a special
-//! character, so that happens from `a b c` to `abcdefgh`. Replicas then crash too, at every start.
+//! Writes the clauses of RENAME TABLE so that they do not crash MySQL. [`vt_sql::ddl::file_names`] says why it would.
+
+use vt_sql::ddl::file_names::{encoding_overhead, interim_name};
 
 use super::table::Name;
-
-/// The most bytes that a character takes in a file name, as in `@002d` for a hyphen.
-const ENCODED_BYTES_MAX: usize = 5;
-
-/// How much longer a file name can be than this name. It is exact for ASCII.
-fn encoding_overhead(name: &str) -> usize {
-    let special = name
-        .chars()
-        .filter(|it| !it.is_ascii_alphanumeric() && *it != '_');
-    special.map(|it| ENCODED_BYTES_MAX - it.len_utf8()).sum()
-}
-
-/// The name through which a table can safely get the longer name `to`. Its hyphens make the file name grow at least as
-/// much as the name, and dropping them only shortens both.
-pub fn interim_name(from: &str, to: &str) -> String {
-    let count = encoding_overhead(from).div_ceil(encoding_overhead("-"));
-    format!("{to}{}", "-".repeat(count))
-}
 
 /// One or two clauses of RENAME TABLE.
 pub fn clauses(from: &Name, to: &Name) -> String {

@@ -8,7 +8,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use vt_proto::workflow::{HIDDEN_PREFIX, Mark};
-use vt_sql::IgnoreCase;
+use vt_sql::{IgnoreCase, ddl::file_names::interim_name};
 
 use super::{ForeignKey, Ties, Trigger, keep_index};
 use crate::plan::{
@@ -83,7 +83,7 @@ impl Ties {
         let hidden = self
             .hides(table)
             .then(|| self.name_in_switch(LONG_ID, table))?;
-        let room = NAME_LENGTH_MAX.saturating_sub(rename::interim_name(table, &hidden).len());
+        let room = NAME_LENGTH_MAX.saturating_sub(interim_name(table, &hidden).len());
         let keys = self
             .touching()
             .filter(|it| it.table == table)
