@@ -161,7 +161,7 @@ fn has_word(text: &[u8], word: &[u8]) -> bool {
         .any(|found| found.eq_ignore_ascii_case(word))
 }
 
-fn has(text: &[u8], word: &[u8]) -> bool {
+pub(crate) fn has(text: &[u8], word: &[u8]) -> bool {
     text.windows(word.len())
         .any(|part| part.eq_ignore_ascii_case(word))
 }

@@ -32,6 +32,7 @@ def a_delete_from_both_ends_of_a_cascade_is_refused(stage: Stage) -> None:
             [f"{BOTH}; DO 1"],
             [f"PREPARE s FROM '{BOTH}'", "EXECUTE s"],
             ["PREPARE s FROM @text", "EXECUTE s"],
+            ["SET foreign_key_checks = 0", "PREPARE s FROM @text", "SET foreign_key_checks = 1", "EXECUTE s"],
         ):
             with fails(*REFUSAL):
                 session.run(*statements)
@@ -46,3 +47,31 @@ def a_delete_from_both_ends_of_a_cascade_is_refused(stage: Stage) -> None:
     for replica_set in stage.cluster.sets:
         # This fails unless the replica has applied everything.
         list(stage.cluster.servers(replica_set))
+
+
+@scenario(276, own_cluster=(1, 2))
+def rarer_deletes_that_stop_replicas_are_refused_and_similar_ones_run(stage: Stage) -> None:
+    name = stage.keyspace()
+    session = connect(stage, name, client_flag=CLIENT.MULTI_STATEMENTS, local_infile=True)
+    nulling = "FOREIGN KEY (v) REFERENCES parent (id) ON DELETE SET NULL"
+    session.run(
+        *SCHEMA,
+        f"CREATE TABLE keyless (id INT, v INT, {nulling})",
+        f"CREATE TABLE keyed (id INT PRIMARY KEY, v INT, {nulling})",
+        "CREATE TABLE Child (id INT PRIMARY KEY)",
+        *(f"INSERT INTO {it} VALUES (1), (2), (3), (4), (5)" for it in (*TABLES, "Child")),
+        *(f"INSERT INTO {it} SELECT id, id FROM parent" for it in ("keyless", "keyed")),
+    )
+    joined = "DELETE p, c FROM parent p STRAIGHT_JOIN {} c USING (id) WHERE p.id = {}"
+    session.run(joined.format("keyed", 2), joined.format("Child", 3), f"PREPARE s FROM '{joined.format('other', '?')}'", "SET @id = 4")
+    equal(session.run("EXECUTE s USING @id"), 2, "the rows that a prepared DELETE has removed")
+    for statements in (
+        [joined.format("keyless", 1)],
+        [f"LOAD DATA LOCAL INFILE '/dev/null' INTO TABLE other; {BOTH}"],
+        ["DELETE FROM other WHERE id IN (2, 3)", f"ALTER TABLE other ADD {KEY.format('parent')}", "SET @id = 5", "EXECUTE s USING @id"],
+        ["SET foreign_key_checks = 0", BOTH.replace("DELETE", "DELETE /*+ SET_VAR(foreign_key_checks = ON) */")],
+    ):
+        with fails(*REFUSAL):
+            session.run(*statements)
+    for alias, server in stage.cluster.servers():
+        equal(server.column(f"SELECT id FROM {name}.grandchild ORDER BY id"), [1, 5], f"the grandchildren on {alias}")

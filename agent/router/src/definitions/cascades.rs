@@ -6,11 +6,11 @@
 use std::collections::BTreeSet;
 
 use vt_planner::vitess::Target;
+use vt_sql::LexOptions;
 use vt_sql::cursor::Cursor;
-use vt_sql::ddl::decode;
+use vt_sql::ddl::{NameCase, decode};
 use vt_sql::syntax::names::{Names, Source};
 use vt_sql::syntax::{Modes, parse};
-use vt_sql::{IgnoreCase, LexOptions};
 use vt_wire::error_code::{NOT_SUPPORTED_YET, sql_state};
 
 use super::Inspector;
@@ -61,22 +61,29 @@ pub fn deleted_tables(
     found
 }
 
-/// Two of `tables` of which the first cascades to the second, directly or not. `keys` are pairs of parent and child.
-fn cascading_pair<'a>(tables: &[&'a str], keys: &[[String; 2]]) -> Option<[&'a str; 2]> {
+/// A foreign key through which deleting a parent changes rows that a replica then cannot find.
+struct Key {
+    parent: String,
+    child: String,
+    /// False for SET NULL, which goes no further than the child.
+    deletes: bool,
+}
+
+/// Two of `tables` of which the first cascades to the second, directly or not.
+fn cascading_pair<'a>(tables: &[&'a str], keys: &[Key], case: NameCase) -> Option<[&'a str; 2]> {
     for (at, parent) in tables.iter().enumerate() {
-        let (mut reached, mut next) = (BTreeSet::new(), vec![*parent]);
+        let (mut changed, mut deleted, mut next) =
+            (BTreeSet::new(), BTreeSet::new(), vec![*parent]);
         while let Some(table) = next.pop() {
-            for key in keys
-                .iter()
-                .filter(|it| table.eq_ignore_case(it[0].as_str()))
-            {
-                if reached.insert(key[1].to_lower_name()) {
-                    next.push(&key[1]);
+            for key in keys.iter().filter(|it| case.same(table, &it.parent)) {
+                changed.insert(case.key(&key.child));
+                if key.deletes && deleted.insert(&key.child) {
+                    next.push(&key.child);
                 }
             }
         }
         for (other, child) in tables.iter().enumerate() {
-            if other != at && reached.contains(&child.to_lower_name()) {
+            if other != at && changed.contains(&case.key(child)) {
                 return Some([*parent, *child]);
             }
         }
@@ -89,23 +96,34 @@ impl Inspector<'_> {
     pub async fn check_deletion(&self, tables: &[&str]) -> Result<(), Failure> {
         let shard = &self.keyspace().shards[0];
         let schema = vt_sql::value::string("utf8mb4", shard.schema.as_bytes());
+        // After SET NULL a replica still finds the child's row if it has a primary key to search by.
         let sql = format!(
-            "SELECT referenced_table_name, table_name FROM information_schema.referential_constraints \
-             WHERE constraint_schema = {schema} AND unique_constraint_schema = {schema} AND delete_rule = 'CASCADE'"
+            "SELECT referenced_table_name, table_name, delete_rule FROM information_schema.referential_constraints k \
+             WHERE constraint_schema = {schema} AND unique_constraint_schema = {schema} \
+             AND (delete_rule = 'CASCADE' OR delete_rule = 'SET NULL' AND NOT EXISTS (SELECT 1 FROM information_schema.columns c \
+             WHERE c.table_schema = {schema} AND c.table_name = k.table_name AND c.column_key = 'PRI'))"
         );
         let mut keys = Vec::new();
         for row in self.catalog_at(shard, sql).await? {
-            let mut names = row.into_iter().map(Option::unwrap_or_default);
-            let mut name =
-                || String::from_utf8_lossy(&names.next().unwrap_or_default()).into_owned();
-            keys.push([name(), name()]);
+            let mut fields = row.into_iter().map(Option::unwrap_or_default);
+            let mut field =
+                || String::from_utf8_lossy(&fields.next().unwrap_or_default()).into_owned();
+            keys.push(Key {
+                parent: field(),
+                child: field(),
+                deletes: field() == "CASCADE",
+            });
         }
-        let Some([parent, child]) = cascading_pair(tables, &keys) else {
+        // This saves asking for the servers' setting in the common case.
+        if cascading_pair(tables, &keys, NameCase::Insensitive).is_none() {
+            return Ok(());
+        }
+        let Some([parent, child]) = cascading_pair(tables, &keys, self.name_case().await?) else {
             return Ok(());
         };
         let message = format!(
             "vitrail: a DELETE from both {parent} and {child} would stop the replicas, because a foreign key \
-             cascades from {parent} to {child}; delete from {parent} alone, or from each in a statement of its own"
+             cascades from {parent} to {child}; delete from each in a statement of its own"
         );
         let code = NOT_SUPPORTED_YET;
         Err(RouterError::of_server(code, sql_state(code), message).into())
@@ -156,17 +174,38 @@ mod tests {
 
     #[test]
     fn only_tables_that_a_cascade_connects_are_a_pair() {
-        let keys = [["a", "b"], ["b", "c"], ["a", "d"], ["tree", "tree"]];
-        let keys = keys.map(|it| it.map(str::to_owned));
+        let keys = [
+            ("a", "b", true),
+            ("b", "c", true),
+            ("a", "d", true),
+            ("tree", "tree", true),
+            ("c", "nulled", false),
+            ("nulled", "e", true),
+        ];
+        let keys = keys.map(|(parent, child, deletes)| Key {
+            parent: parent.to_owned(),
+            child: child.to_owned(),
+            deletes,
+        });
+        assert_eq!(
+            cascading_pair(&["a", "C"], &keys, NameCase::Sensitive),
+            None
+        );
         for (tables, pair) in [
             (&["b", "a"][..], Some(["a", "b"])),
             (&["x", "A", "C"], Some(["A", "C"])),
             (&["tree", "tree"], Some(["tree", "tree"])),
             (&["tree", "a"], None),
+            (&["a", "nulled"], Some(["a", "nulled"])),
+            (&["a", "e"], None),
             (&["b", "d"], None),
             (&["a", "a"], None),
         ] {
-            assert_eq!(cascading_pair(tables, &keys), pair, "{tables:?}");
+            assert_eq!(
+                cascading_pair(tables, &keys, NameCase::Insensitive),
+                pair,
+                "{tables:?}"
+            );
         }
     }
 }

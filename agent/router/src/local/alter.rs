@@ -10,6 +10,7 @@ use vt_sql::splice::qualified;
 use vt_wire::error_code::{NOT_SUPPORTED_YET, sql_state};
 
 use super::LocalReply;
+use super::deletes::watches_delete;
 use super::migrations::{Migrations, cannot_copy, refused, uuid_row};
 use crate::analysis::prepare::{Source, source};
 use crate::analysis::statements_with_text;
@@ -62,20 +63,23 @@ pub fn watches_alter(worker: &Worker, state: &State, sql: &[u8]) -> bool {
     keyspace_for_online(worker, state, sql).is_some() || !divergences(state, sql).is_empty()
 }
 
-/// Whether a multi-statement query may contain an ALTER that the router must run online or check first.
+/// Whether a multi-statement query may contain an ALTER or a DELETE that the router must run online or check first.
 pub fn watches_one_of(worker: &Worker, state: &State, sql: &[u8]) -> bool {
     statements_with_text(sql, &state.common.lex).any(|(it, text)| {
         match (&it.kind, source(&it, sql, &state.common.lex)) {
             (Kind::Set(all), _) => all
                 .iter()
                 .any(|it| UNREPLICATED.iter().any(|name| name.as_bytes() == it.name)),
+            (Kind::Delete, _) => watches_delete(state, text),
             (Kind::Ddl, _) => watches_alter(worker, state, text),
             (Kind::Prepare { .. } | Kind::Execute { .. } | Kind::Deallocate { .. }, _)
                 if !state.named_statements.is_empty() =>
             {
                 true
             }
-            (_, Some(Source::Text(inner))) => watches_alter(worker, state, &inner),
+            (_, Some(Source::Text(inner))) => {
+                watches_alter(worker, state, &inner) || watches_delete(state, &inner)
+            }
             // The variable may hold an ALTER. Only administrators may PREPARE from one in such a query.
             (_, Some(Source::Variable(_))) => state.is_administrator(),
             _ => false,

@@ -1,11 +1,12 @@
 //! PREPARE, EXECUTE and DEALLOCATE as SQL, for statements of sharded keyspaces. The router keeps the text, and plans it
-//! with the values of each execution. It also keeps an ALTER TABLE that it has to check, or to run online.
+//! with the values of each execution. It also keeps an ALTER TABLE or a DELETE that it has to check, or to run online.
 
 use vt_interpreter::values_of;
 use vt_planner::sharding::Refusal;
 use vt_sql::{Kind, LexOptions, Lexer, TokenKind};
 
 use super::alter::watches_alter;
+use super::deletes::watches_delete;
 use crate::analysis::prepare::{Source, source};
 use crate::analysis::{Analysis, analyse};
 use crate::backend::Failure;
@@ -96,7 +97,8 @@ impl NamedStatements<'_, '_> {
         let catalog = self.executor.catalog_for(&inner);
         let catalog = catalog.or_else(|| self.executor.catalog_for(analysis));
         let is_watched = inner.first.kind == Kind::Ddl
-            && watches_alter(self.executor.worker, self.executor.state, &text);
+            && watches_alter(self.executor.worker, self.executor.state, &text)
+            || watches_delete(self.executor.state, &text);
         if catalog.is_none() && !is_watched {
             return Ok(NamedAction::Forward);
         }

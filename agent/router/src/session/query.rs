@@ -2,7 +2,9 @@
 
 use std::pin::pin;
 
-use vt_sql::{Kind, LexOptions, Traits, Unsupported, WAS_MYISAM, classify, with_innodb};
+use vt_sql::{
+    Kind, LexOptions, Traits, Unsupported, WAS_MYISAM, classify, statements, with_innodb,
+};
 use vt_wire::Capabilities;
 use vt_wire::joiner::Joiner;
 use vt_wire::packet::put_packet;
@@ -22,7 +24,7 @@ use crate::definitions::may_delete_from_several;
 use crate::error::RouterError;
 use crate::execute::{ConsistentSnapshot, has_limits};
 use crate::local::alter::watches_one_of;
-use crate::local::deletes::{check_delete, joined_delete};
+use crate::local::deletes::check_deletes;
 use crate::local::diagnostics::show_diagnostics;
 use crate::local::named_statements::{NamedAction, NamedStatements};
 use crate::local::vitess::answer_command;
@@ -69,9 +71,12 @@ impl Session {
         if self.state.leave_broken(end_of(analysis.plan), is_alone)? {
             return self.reply(LocalReply::Done, sequence).await;
         }
-        if is_alone && let Some(text) = joined_delete(&analysis.first, sql, &self.state.common.lex)
+        // A query with an upload is not split, even if one of its statements must be checked.
+        if analysis.uploads && !is_alone
+            || analysis.first.kind == Kind::Delete
+                && may_delete_from_several(sql, &self.state.common.lex)
         {
-            Box::pin(check_delete(&mut self.executor(), &text)).await?;
+            Box::pin(check_deletes(&mut self.executor(), sql)).await?;
         }
         if is_alone
             && is_named_statement(&analysis.first.kind)
@@ -169,12 +174,12 @@ impl Session {
     }
 
     fn runs_one_by_one(&self, analysis: &Analysis, sql: &[u8]) -> bool {
-        let (state, lex) = (&self.state, &self.state.common.lex);
+        let state = &self.state;
         state.has_capability(Capabilities::MULTI_STATEMENTS)
             && !analysis.uploads
             // Split if the router must see each statement: an atomic commit, for one, needs a separate COMMIT.
             && (self.catalog_for(analysis).is_some() || self.transaction.may_be_atomic() || watches_one_of(&self.worker, state, sql)
-                || statements_with_text(sql, lex).any(|(it, text)| it.kind == Kind::Xa || joined_delete(&classify(text, lex), text, lex).is_some()))
+                || statements(sql, &state.common.lex).any(|it| it.kind == Kind::Xa))
     }
 
     /// Runs a multi-statement query one statement at a time and joins the results. Stops at the first error.
@@ -204,12 +209,12 @@ impl Session {
 
     /// For `PREPARE ... FROM @variable`: checks that the router supports the variable's SQL and that the user may run
     /// it. In a multi-statement query the value is not known beforehand, so only administrators may do that.
-    async fn check_variable(&mut self, analysis: &Analysis, sql: &[u8]) -> Handled {
+    async fn check_variable(&mut self, analysis: &Analysis, sql: &[u8]) -> Result<(), RouterError> {
         if analysis.first.rest.is_some() {
             return if self.state.is_administrator() {
                 Ok(())
             } else {
-                Err(RouterError::VariableAmongSeveral.into())
+                Err(RouterError::VariableAmongSeveral)
             };
         }
         let Some(Source::Variable(name)) = source(&analysis.first, sql, &self.state.common.lex)
@@ -228,11 +233,7 @@ impl Session {
             .collect();
         self.rewriter().check_unrouted(&text, &names)?;
         self.admission()
-            .check_rights(rights::needs(&inner, &text), &names, &text)?;
-        if may_delete_from_several(&text, &self.state.common.lex) {
-            check_delete(&mut self.executor(), &text).await?;
-        }
-        Ok(())
+            .check_rights(rights::needs(&inner, &text), &names, &text)
     }
 
     /// Applies a query's timeout and comment directives, if any, and rewrites its SQL for the servers if needed.

@@ -125,7 +125,11 @@ impl Divergence {
         let (mut origins, mut found) = (Vec::<(_, &ObjectName)>::new(), Vec::new());
         for (from, to) in renames {
             let ((old_schema, old), (new_schema, new)) = (from.texts(), to.texts());
-            let earlier = origins.iter().rfind(|it| it.0 == from.texts());
+            // A name without a schema may be in any.
+            let is_from = |(schema, name): &(Option<String>, String)| {
+                *name == old && (*schema == old_schema || schema.is_none() || old_schema.is_none())
+            };
+            let earlier = origins.iter().rfind(|it| is_from(&it.0));
             let origin = earlier.map_or(from, |it| it.1);
             origins.push((to.texts(), origin));
             if may_overrun_key_name(&old, &new, old_schema != new_schema) {
@@ -364,6 +368,7 @@ mod tests {
             ("RENAME TABLES `a-b` TO a_and_b", "a-b"),
             ("ALTER TABLE s.`a-b` ADD c INT, RENAME TO s.a_and_b", "a-b"),
             ("RENAME TABLE t TO `t-`, `t-` TO t_2", "t"),
+            ("RENAME TABLE t TO `t-`, s.`t-` TO s.t_2", "t"),
             (
                 "RENAME TABLE `a-b` TO `a_and_b-`, `a_and_b-` TO a_and_b",
                 "",
