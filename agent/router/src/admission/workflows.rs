@@ -3,9 +3,9 @@
 use vt_proto::moves::PARKED_PREFIX;
 use vt_sql::ddl::{DdlStatement, NameCase, ObjectName, Operation, decode};
 use vt_sql::{IgnoreCase, Kind, LexOptions, Lexer, Traits};
+use vt_wire::error_code::NO_SUCH_TABLE;
 
 use super::Admission;
-use crate::backend::layout::NO_SUCH_TABLE;
 use crate::error::{RouterError, WorkflowError};
 
 /// Refuses SQL that names the unused ("parked") copy of a moving table: a dump would save its stale rows.

@@ -5,13 +5,12 @@
 //! ALTER TABLE that moves foreign keys or triggers gives its table another name for a moment.
 
 use vt_proto::routing::{KeyspaceRoute, RoutingSnapshot};
-use vt_wire::error_code::{BAD_DATABASE, ErrorCode};
+use vt_wire::error_code::{BAD_DATABASE, ErrorCode, NO_SUCH_TABLE};
 
 use super::{Request, Worker};
 use crate::error::{RouterError, WorkflowError};
 use crate::state::State;
 
-pub const NO_SUCH_TABLE: ErrorCode = 1146;
 const INVALID_VIEW: ErrorCode = 1356;
 const SCHEMA_READ_ONLY: ErrorCode = 3989;
 

@@ -3,6 +3,7 @@
 use vt_interpreter::prepare;
 use vt_planner::sharding::{IdSpacing, Part, Plan, Refusal, Route};
 use vt_sql::{Kind, LexOptions, Lexer, Show, Statement, TokenKind, Traits, classify};
+use vt_wire::error_code::SYNTAX_ERROR;
 
 use super::ddl::{Ddl, DdlPlanner};
 
@@ -18,7 +19,6 @@ use crate::state::{Visibility, Xa};
 use crate::transaction::concerns_lock;
 use crate::users::Needs;
 
-const SYNTAX_ERROR: u16 = 1064;
 /// The most bytes of a client's word that an error message quotes.
 const WORD_LENGTH_MAX: usize = 32;
 

@@ -8,16 +8,13 @@ mod uses;
 use vt_proto::user::{Rights, User};
 use vt_sql::ddl::NameCase;
 use vt_sql::{LexOptions, statements, syntax::Modes};
-use vt_wire::error_code;
+use vt_wire::error_code::{self, SYNTAX_ERROR};
 
 use self::uses::{Use, Uses, uses};
 use super::{INFORMATION_SCHEMA, check_information, denied, is_system, missing, needs};
 use crate::error::RouterError;
 use crate::state::Database;
 use crate::users::Needs;
-
-/// MySQL's ER_PARSE_ERROR.
-const SYNTAX_ERROR: u16 = 1064;
 
 /// A client's SQL in UTF-8, with its session's parser settings.
 pub struct Text<'a> {

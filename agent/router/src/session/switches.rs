@@ -12,13 +12,13 @@ use tokio::time::{Instant, sleep_until, timeout};
 use vt_proto::routing::{KeyspaceRoute, RoutingSnapshot};
 use vt_sql::Traits;
 use vt_wire::command::Command;
-use vt_wire::error_code::TOO_BIG_SELECT;
+use vt_wire::error_code::{NO_SUCH_TABLE, TOO_BIG_SELECT};
 use vt_wire::packet::put_packet;
 
 use self::altered::Altered;
 use self::moves::LeftBehind;
 use crate::analysis::{Analysis, analyse};
-use crate::backend::layout::{NO_SUCH_TABLE, has_switched, mentions, replan_for};
+use crate::backend::layout::{has_switched, mentions, replan_for};
 use crate::backend::{Failure, Target, Worker};
 use crate::catalog::is_sharded;
 use crate::error::{RouterError, WorkflowError};

@@ -4,6 +4,7 @@
 
 use vt_agent_core::atomic_commit::{Participant as Member, Protocol, protocol};
 use vt_sql::{Kind, Scope, Traits, classify, unquote};
+use vt_wire::error_code::SYNTAX_ERROR;
 use vt_wire::scanner::Summary;
 
 use super::branches::{commit_alone, end, rows_of_step, step};
@@ -14,8 +15,6 @@ use crate::backend::xa::IS_CLOSED;
 use crate::backend::{Failure, Request, Worker, internal, settle};
 use crate::error::{CommitError, RouterError};
 use crate::state::{Broken, State, TransactionEnd};
-
-const SYNTAX_ERROR: u16 = 1064;
 
 /// Who issued the committing statement: the client, or the router itself.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -5,6 +5,7 @@ use std::rc::Rc;
 use vt_planner::sharding::{Catalog, Refusal, Route, Sequence, SequenceKind};
 use vt_sql::splice::qualified;
 use vt_wire::ServerStatus;
+use vt_wire::error_code::NO_SUCH_TABLE;
 use vt_wire::result_set::TextResult;
 use vt_wire::scanner::Summary;
 
@@ -17,7 +18,6 @@ use crate::error::RouterError;
 use crate::pool::insert_id::LastInsertId;
 use crate::pool::settings::Settings;
 
-pub(super) const NO_SUCH_TABLE: u16 = 1146;
 const OUT_OF_RANGE: u16 = 1264;
 
 impl Sequences<'_, '_> {

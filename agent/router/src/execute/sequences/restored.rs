@@ -8,16 +8,15 @@ use vt_proto::ids::ReplicaSetName;
 use vt_proto::routing::RoutingSnapshot;
 use vt_sql::splice::quoted;
 use vt_vschema::{Keyspace, TableName};
+use vt_wire::error_code::{NO_SUCH_TABLE, UNKNOWN_COLUMN};
 use vt_wire::result_set::TextResult;
 
 use super::Sequences;
-use super::explicit::NO_SUCH_TABLE;
 use crate::backend::internal::run_at;
 use crate::backend::{Failure, Target, settle};
 use crate::error::RouterError;
 use crate::state::State;
 
-const UNKNOWN_COLUMN: u16 = 1054;
 /// READ UNCOMMITTED sees the ids of open transactions. A locking read could wait for the client's own transaction.
 const BEGINNING: [&[u8]; 2] = [
     b"SET TRANSACTION ISOLATION LEVEL READ UNCOMMITTED",
