@@ -24,7 +24,7 @@ use vt_proto::wire::{AgentRequest, AlterVschema, DefinitionCheck, TablesChanged,
 use vt_sql::{LexOptions, splice::quoted_name};
 use vt_vschema::{CompiledKeyspace, CompiledTable, Keyspace, OWN_LOOKUP_SUFFIX};
 
-pub use self::cascades::{deleted_tables, may_delete_from_several};
+pub use self::cascades::{QualifiedName, deleted_tables, may_delete_from_several};
 pub use self::facts::Inspector;
 pub use self::renames::Renaming;
 use super::Shared;

@@ -116,12 +116,14 @@ pub struct TemporaryTable {
     pub columns: Vec<Column>,
 }
 
-/// A statement from SQL's PREPARE that is planned over shards each time it runs.
+/// A statement from SQL's PREPARE that is planned over shards, or checked, each time it runs.
 #[derive(Debug)]
 pub struct NamedStatement {
     /// The session's database when it was prepared.
     pub database: String,
     pub sql: Vec<u8>,
+    /// The session's connection has prepared it too, and runs it after the router's check.
+    pub is_on_server: bool,
 }
 
 impl Pins {
@@ -187,7 +189,7 @@ pub struct State {
     pub statements: BTreeMap<u32, Prepared>,
     /// The statements from SQL's PREPARE, by lowercase name.
     pub named_statements: BTreeMap<Vec<u8>, NamedStatement>,
-    /// The session's database may have changed since it prepared one of `named_statements`.
+    /// The session's database may have changed since it prepared one of `statements`.
     pub has_moved: bool,
     pub next_statement_id: u32,
     pub lease: Option<Lease>,

@@ -1,8 +1,10 @@
 """A DELETE from both a parent and its cascading child stops MySQL's replicas, so routers refuse it."""
 
+from threading import Timer
+
 from pymysql.constants import CLIENT
 
-from ..expect import equal, fails
+from ..expect import Cases, equal, fails
 from ..stage import Stage, scenario
 from .alters import connect, run_prepared
 from .over_shards import sharded
@@ -75,3 +77,45 @@ def rarer_deletes_that_stop_replicas_are_refused_and_similar_ones_run(stage: Sta
             session.run(*statements)
     for alias, server in stage.cluster.servers():
         equal(server.column(f"SELECT id FROM {name}.grandchild ORDER BY id"), [1, 5], f"the grandchildren on {alias}")
+
+
+@scenario(278)
+def a_harmless_prepared_delete_runs_in_a_procedure_and_in_another_database(stage: Stage) -> None:
+    name, elsewhere = stage.keyspace(), stage.keyspace()
+    session = stage.application(name)
+    session.run(*SCHEMA, *(f"INSERT INTO {it} VALUES (1), (2), (3)" for it in TABLES))
+    stage.admin().run(f"CREATE PROCEDURE {name}.run() SQL SECURITY INVOKER EXECUTE s USING @id")
+    session.run("PREPARE s FROM 'DELETE parent, other FROM parent JOIN other USING (id) WHERE parent.id = ?'", f"PREPARE bad FROM '{BOTH}'")
+    session.run("SET @id = 2", "CALL run()", f"USE {elsewhere}", "SET @id = 3", "EXECUTE s USING @id", "DEALLOCATE PREPARE s")
+    with fails("1243"):
+        session.run("EXECUTE s USING @id")
+    with fails(*REFUSAL):
+        session.run("EXECUTE bad")
+    equal([session.column(f"SELECT id FROM {name}.{it}") for it in TABLES], [[1]] * len(TABLES), "the rows that are left")
+
+
+@scenario(278, own_cluster=(1, 2))
+def a_cascade_is_found_under_other_names(stage: Stage) -> None:
+    name, far, admin, cases = stage.keyspace(), stage.keyspace(), stage.admin(), Cases()
+    session = stage.application(name)
+    session.run(*SCHEMA, f"CREATE TABLE 表 (id INT PRIMARY KEY, {KEY.format('parent')})")
+    session.run(f"CREATE TABLE {far}.child (id INT PRIMARY KEY, {KEY.format(f'{name}.parent')})")
+    session.run("CREATE VIEW seen AS SELECT * FROM child", f"CREATE VIEW {far}.nested AS SELECT * FROM {name}.seen")
+    joined, upload = "DELETE p, c FROM parent p STRAIGHT_JOIN {} c USING (id)", "LOAD DATA LOCAL INFILE '/dev/null' INTO TABLE other"
+    for statements in (
+        *([joined.format(it)] for it in ("seen", f"{far}.nested", f"{far}.child", "表")),
+        *([f"{it} {'(' * 600}1{')' * 600}"] for it in (f"{BOTH} AND", "DELETE parent, child FROM parent JOIN child ON")),
+        [f"{upload}; PREPARE s FROM '{BOTH}'; EXECUTE s"],
+        [f"PREPARE s FROM '{BOTH}'", f"{upload}; EXECUTE s"],
+        ["SET foreign_key_checks = 0", f"{upload}; SET foreign_key_checks = 1; {BOTH}"],
+    ):
+        with cases.case(f"{statements[-1]:.100}"), fails(*REFUSAL):
+            connect(stage, name, client_flag=CLIENT.MULTI_STATEMENTS, local_infile=True, charset="gbk").run(*statements)
+    # The parent has such a name while a workflow switches it.
+    admin.run(f"USE {name}", "RENAME TABLE parent TO _vitrail_w1_0")
+    end_of_switch = Timer(1, admin.run, ["RENAME TABLE _vitrail_w1_0 TO parent"])
+    end_of_switch.start()
+    with cases.case("during a switch"), fails(*REFUSAL):
+        session.run(BOTH)
+    end_of_switch.join()
+    cases.finish()

@@ -4,18 +4,28 @@
 //! stops with error 1032, as does a restore (MySQL bug 102586). Whether that happens depends on the optimizer's join order.
 
 use std::collections::BTreeSet;
+use std::time::{Duration, Instant};
 
 use vt_planner::vitess::Target;
-use vt_sql::LexOptions;
+use vt_proto::workflow::HIDDEN_PREFIX;
 use vt_sql::cursor::Cursor;
 use vt_sql::ddl::{NameCase, decode};
+use vt_sql::keyword::Keyword;
 use vt_sql::syntax::names::{Names, Source};
-use vt_sql::syntax::{Modes, parse};
+use vt_sql::syntax::{Modes, Problem, parse};
+use vt_sql::{LexOptions, TokenKind};
 use vt_wire::error_code::{NOT_SUPPORTED_YET, sql_state};
 
 use super::Inspector;
 use crate::backend::Failure;
-use crate::error::RouterError;
+use crate::error::{RouterError, WorkflowError};
+
+/// How long the check waits for a workflow's switch, during which foreign keys refer to hidden names.
+const SWITCH_TIME_MAX: Duration = Duration::from_secs(10);
+const SWITCH_POLL: Duration = Duration::from_millis(50);
+
+/// A table's keyspace or schema, and its name.
+pub type QualifiedName = (String, String);
 
 /// Whether `sql` is a DELETE with a comma before its WHERE. For other statements it reads only the first word.
 pub fn may_delete_from_several(sql: &[u8], options: &LexOptions) -> bool {
@@ -31,21 +41,38 @@ pub fn may_delete_from_several(sql: &[u8], options: &LexOptions) -> bool {
             .any(|it| is(it, ","))
 }
 
-/// The keyspace and name of each table that a DELETE removes rows from. Empty if the statement cannot be parsed.
+/// The keyspace and name of each table that a DELETE removes rows from. Empty if it has a syntax error.
 pub fn deleted_tables(
     sql: &[u8],
     (own, charset): (&str, &str),
     (options, modes): (&LexOptions, Modes),
-) -> Vec<(String, String)> {
+) -> Vec<QualifiedName> {
     // Copy only the tokens, which leaves out the markers of version comments.
-    let (mut text, mut end) = (Vec::new(), 0);
-    for item in Cursor::new(sql, 0, options).take_while(|it| it.span.of(sql) != b";") {
+    let (mut text, mut end, mut depth) = (Vec::new(), 0, 0);
+    for item in Cursor::new(sql, 0, options) {
+        match item.span.of(sql) {
+            b"(" => depth += 1,
+            b")" => depth -= 1,
+            b";" => break,
+            // The condition may be too large or too deeply nested for the parser.
+            _ if depth == 0 && item.keyword == Keyword::Where => break,
+            _ => {}
+        }
         text.extend((item.span.start > end).then_some(b' '));
         text.extend(item.span.of(sql));
         end = item.span.end;
     }
-    let Ok(tree) = parse(&text, options, modes) else {
-        return Vec::new();
+    let tree = match parse(&text, options, modes) {
+        Ok(tree) => tree,
+        Err(error) if matches!(error.problem, Problem::Expected(_)) => return Vec::new(),
+        // The statement exceeds a limit of the parser, so any of its names may be such a table.
+        Err(_) => {
+            let names = Cursor::new(&text, 0, options)
+                .filter(|it| matches!(it.kind, TokenKind::Word | TokenKind::QuotedName))
+                .map(|it| decode(&it.span.name_of(&text), charset).into_owned());
+            let tables = BTreeSet::from_iter(names.map(|it| (own.to_owned(), it)));
+            return Vec::from_iter(tables);
+        }
     };
     let (names, mut found) = (Names::of(&tree, &text, &()), Vec::new());
     for table in names.tables.iter().filter(|it| it.changes) {
@@ -61,30 +88,54 @@ pub fn deleted_tables(
     found
 }
 
-/// A foreign key through which deleting a parent changes rows that a replica then cannot find.
-struct Key {
-    parent: String,
-    child: String,
-    /// False for SET NULL, which goes no further than the child.
-    deletes: bool,
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Rule {
+    Cascade,
+    /// This goes no further than the child.
+    SetNull,
+    /// `from` is a view of `to`.
+    View,
 }
 
-/// Two of `tables` of which the first cascades to the second, directly or not.
-fn cascading_pair<'a>(tables: &[&'a str], keys: &[Key], case: NameCase) -> Option<[&'a str; 2]> {
-    for (at, parent) in tables.iter().enumerate() {
-        let (mut changed, mut deleted, mut next) =
-            (BTreeSet::new(), BTreeSet::new(), vec![*parent]);
-        while let Some(table) = next.pop() {
-            for key in keys.iter().filter(|it| case.same(table, &it.parent)) {
-                changed.insert(case.key(&key.child));
-                if key.deletes && deleted.insert(&key.child) {
-                    next.push(&key.child);
-                }
-            }
+/// A way in which deleting from one table changes rows of another, which a replica then cannot find.
+struct Link {
+    from: QualifiedName,
+    to: QualifiedName,
+    rule: Rule,
+}
+
+/// The names of two of `tables` of which the first cascades to the second, directly or not.
+fn cascading_pair<'a>(
+    tables: &'a [QualifiedName],
+    links: &'a [Link],
+    case: NameCase,
+) -> Option<[&'a str; 2]> {
+    let means = |written: &QualifiedName, stored: &QualifiedName| {
+        case.same(&written.0, &stored.0) && case.may_mean(&written.1, &stored.1)
+    };
+    let step = |from: &BTreeSet<&QualifiedName>, rule: Rule| {
+        let starts = |link: &Link| from.iter().any(|it| means(it, &link.from));
+        let used = links.iter().filter(|it| it.rule == rule && starts(it));
+        BTreeSet::from_iter(used.map(|it| &it.to))
+    };
+    let follow = |mut found: BTreeSet<&'a QualifiedName>, rule: Rule| loop {
+        let next = step(&found, rule);
+        if next.is_subset(&found) {
+            return found;
         }
-        for (other, child) in tables.iter().enumerate() {
-            if other != at && changed.contains(&case.key(child)) {
-                return Some([*parent, *child]);
+        found.extend(next);
+    };
+    let bases = Vec::from_iter(tables.iter().map(|it| follow([it].into(), Rule::View)));
+    for (at, parents) in bases.iter().enumerate() {
+        let deleted = follow(parents.clone(), Rule::Cascade);
+        let changed = &step(&deleted, Rule::Cascade) | &step(&deleted, Rule::SetNull);
+        if changed.is_empty() {
+            continue;
+        }
+        let is_changed = |table: &&QualifiedName| changed.iter().any(|it| means(table, it));
+        for (other, children) in bases.iter().enumerate() {
+            if other != at && children.iter().any(is_changed) {
+                return Some([&tables[at].1, &tables[other].1]);
             }
         }
     }
@@ -92,33 +143,73 @@ fn cascading_pair<'a>(tables: &[&'a str], keys: &[Key], case: NameCase) -> Optio
 }
 
 impl Inspector<'_> {
-    /// Fails if one statement must not delete from all these tables of the keyspace.
-    pub async fn check_deletion(&self, tables: &[&str]) -> Result<(), Failure> {
-        let shard = &self.keyspace().shards[0];
-        let schema = vt_sql::value::string("utf8mb4", shard.schema.as_bytes());
+    /// The cascades into the tables of one schema, and its views. `None` while a workflow's switch has renamed some.
+    async fn links_of(&self, schema: &str) -> Result<Option<Vec<Link>>, Failure> {
+        let schema = vt_sql::value::string("utf8mb4", schema.as_bytes());
         // After SET NULL a replica still finds the child's row if it has a primary key to search by.
         let sql = format!(
-            "SELECT referenced_table_name, table_name, delete_rule FROM information_schema.referential_constraints k \
-             WHERE constraint_schema = {schema} AND unique_constraint_schema = {schema} \
+            "SELECT CAST(unique_constraint_schema AS BINARY), CAST(referenced_table_name AS BINARY), \
+             CAST(constraint_schema AS BINARY), CAST(table_name AS BINARY), CAST(delete_rule AS BINARY), constraint_name \
+             FROM information_schema.referential_constraints k WHERE constraint_schema = {schema} \
              AND (delete_rule = 'CASCADE' OR delete_rule = 'SET NULL' AND NOT EXISTS (SELECT 1 FROM information_schema.columns c \
-             WHERE c.table_schema = {schema} AND c.table_name = k.table_name AND c.column_key = 'PRI'))"
+             WHERE c.table_schema = {schema} AND c.table_name = k.table_name AND c.column_key = 'PRI')) \
+             UNION ALL SELECT view_schema, view_name, table_schema, table_name, 'VIEW', NULL \
+             FROM information_schema.view_table_usage WHERE view_schema = {schema}"
         );
-        let mut keys = Vec::new();
-        for row in self.catalog_at(shard, sql).await? {
+        let mut links = Vec::new();
+        for row in self.catalog_at(&self.keyspace().shards[0], sql).await? {
             let mut fields = row.into_iter().map(Option::unwrap_or_default);
             let mut field =
                 || String::from_utf8_lossy(&fields.next().unwrap_or_default()).into_owned();
-            keys.push(Key {
-                parent: field(),
-                child: field(),
-                deletes: field() == "CASCADE",
-            });
+            let link = Link {
+                from: (field(), field()),
+                to: (field(), field()),
+                rule: match field().as_str() {
+                    "CASCADE" => Rule::Cascade,
+                    "VIEW" => Rule::View,
+                    _ => Rule::SetNull,
+                },
+            };
+            let names = [&link.from.1, &link.to.1, &field()];
+            if names.iter().any(|it| it.starts_with(HIDDEN_PREFIX)) {
+                return Ok(None);
+            }
+            links.push(link);
         }
+        Ok(Some(links))
+    }
+
+    /// The links of these tables' schemas, and of all schemas that those name.
+    async fn links_around(&self, tables: &[QualifiedName]) -> Result<Vec<Link>, Failure> {
+        let mut next = BTreeSet::from_iter(tables.iter().map(|it| it.0.clone()));
+        let (mut done, mut links, began) = (BTreeSet::new(), Vec::new(), Instant::now());
+        while let Some(schema) = next.first() {
+            if let Some(found) = self.links_of(schema).await? {
+                done.extend(next.pop_first());
+                let named = found.iter().flat_map(|it| [&it.from.0, &it.to.0]);
+                next.extend(named.filter(|it| !done.contains(*it)).cloned());
+                links.extend(found);
+            } else if began.elapsed() < SWITCH_TIME_MAX {
+                tokio::time::sleep(SWITCH_POLL).await;
+            } else {
+                let error = WorkflowError::SwitchTooLong {
+                    keyspace: self.keyspace().name.to_owned(),
+                    waited_ms: SWITCH_TIME_MAX.as_millis() as u64,
+                };
+                return Err(RouterError::from(error).into());
+            }
+        }
+        Ok(links)
+    }
+
+    /// Fails if one statement must not delete from all these tables, which are on the server of the first shard.
+    pub async fn check_deletion(&self, tables: &[QualifiedName]) -> Result<(), Failure> {
+        let links = self.links_around(tables).await?;
         // This saves asking for the servers' setting in the common case.
-        if cascading_pair(tables, &keys, NameCase::Insensitive).is_none() {
+        if cascading_pair(tables, &links, NameCase::Insensitive).is_none() {
             return Ok(());
         }
-        let Some([parent, child]) = cascading_pair(tables, &keys, self.name_case().await?) else {
+        let Some([parent, child]) = cascading_pair(tables, &links, self.name_case().await?) else {
             return Ok(());
         };
         let message = format!(
@@ -174,38 +265,49 @@ mod tests {
 
     #[test]
     fn only_tables_that_a_cascade_connects_are_a_pair() {
-        let keys = [
-            ("a", "b", true),
-            ("b", "c", true),
-            ("a", "d", true),
-            ("tree", "tree", true),
-            ("c", "nulled", false),
-            ("nulled", "e", true),
+        let name = |text: &str| {
+            let (schema, table) = text.split_once('.').unwrap_or(("own", text));
+            (schema.to_owned(), table.to_owned())
+        };
+        let links = [
+            ("a", "b", Rule::Cascade),
+            ("b", "c", Rule::Cascade),
+            ("a", "d", Rule::Cascade),
+            ("a", "other.far", Rule::Cascade),
+            ("a", "表", Rule::Cascade),
+            ("tree", "tree", Rule::Cascade),
+            ("c", "nulled", Rule::SetNull),
+            ("nulled", "e", Rule::Cascade),
+            ("view_a", "a", Rule::View),
+            ("view_b", "b", Rule::View),
+            ("nested", "view_b", Rule::View),
         ];
-        let keys = keys.map(|(parent, child, deletes)| Key {
-            parent: parent.to_owned(),
-            child: child.to_owned(),
-            deletes,
+        let links = links.map(|(from, to, rule)| Link {
+            from: name(from),
+            to: name(to),
+            rule,
         });
-        assert_eq!(
-            cascading_pair(&["a", "C"], &keys, NameCase::Sensitive),
-            None
-        );
-        for (tables, pair) in [
-            (&["b", "a"][..], Some(["a", "b"])),
-            (&["x", "A", "C"], Some(["A", "C"])),
-            (&["tree", "tree"], Some(["tree", "tree"])),
-            (&["tree", "a"], None),
-            (&["a", "nulled"], Some(["a", "nulled"])),
-            (&["a", "e"], None),
-            (&["b", "d"], None),
-            (&["a", "a"], None),
+        let pair = |tables: &str, case| {
+            let tables = Vec::from_iter(tables.split(' ').map(name));
+            cascading_pair(&tables, &links, case).map_or(String::new(), |it| it.join(" "))
+        };
+        assert_eq!(pair("a C", NameCase::Sensitive), "");
+        for (tables, wanted) in [
+            ("b a", "a b"),
+            ("x A C", "A C"),
+            ("tree tree", "tree tree"),
+            ("tree a", ""),
+            ("a nulled", "a nulled"),
+            ("a e", ""),
+            ("b d", ""),
+            ("a a", ""),
+            ("a other.far", "a far"),
+            ("a other.b", ""),
+            ("a \u{fffd}", "a \u{fffd}"),
+            ("nested view_a", "view_a nested"),
+            ("view_a a", ""),
         ] {
-            assert_eq!(
-                cascading_pair(tables, &keys, NameCase::Insensitive),
-                pair,
-                "{tables:?}"
-            );
+            assert_eq!(pair(tables, NameCase::Insensitive), wanted, "{tables}");
         }
     }
 }

@@ -2,53 +2,77 @@
 
 use std::collections::BTreeMap;
 
+use vt_sql::Kind;
+
+use crate::analysis::prepare::{Source, source};
 use crate::analysis::statements_with_text;
 use crate::backend::Failure;
-use crate::definitions::{Inspector, deleted_tables, may_delete_from_several};
+use crate::definitions::{Inspector, QualifiedName, deleted_tables, may_delete_from_several};
 use crate::execute::Executor;
 use crate::rights::has;
 use crate::state::State;
 
-fn tables_of(state: &State, sql: &[u8]) -> Vec<(String, String)> {
+fn tables_of(state: &State, database: &str, sql: &[u8]) -> Vec<QualifiedName> {
     if !may_delete_from_several(sql, &state.common.lex) {
         return Vec::new();
     }
     let dialect = (&state.common.lex, state.modes());
-    deleted_tables(sql, (state.database_name(), &state.charset()), dialect)
+    deleted_tables(sql, (database, &state.charset()), dialect)
 }
 
 /// Whether the router must see each execution of this statement, to check it with the foreign keys of that moment.
 pub fn watches_delete(state: &State, sql: &[u8]) -> bool {
-    tables_of(state, sql).len() > 1
+    tables_of(state, state.database_name(), sql).len() > 1
 }
 
-/// Checks all statements of a query that the router does not split.
+/// Refuses a query if one of its statements deletes from tables that a cascade connects, which replicas could not apply.
 pub async fn check_deletes(executor: &mut Executor<'_>, sql: &[u8]) -> Result<(), Failure> {
-    let options = executor.state.common.lex;
-    for text in Vec::from_iter(statements_with_text(sql, &options).map(|it| it.1)) {
-        check_delete(executor, text).await?;
+    let state = &*executor.state;
+    let checks = state.setting(b"foreign_key_checks");
+    let are_off = checks.is_some_and(|it| it.eq_ignore_ascii_case(b"OFF") || it == b"0");
+    let mut deletes = Vec::new();
+    for (statement, text) in statements_with_text(sql, &state.common.lex) {
+        let prepared = source(&statement, sql, &state.common.lex);
+        let (database, text) = match (&statement.kind, &prepared) {
+            (Kind::Execute { name }, _) => {
+                let key = name.name_of(sql).to_ascii_lowercase();
+                let Some(named) = state.named_statements.get(&key) else {
+                    continue;
+                };
+                (named.database.as_str(), &named.sql[..])
+            }
+            (_, Some(Source::Text(inner))) => (state.database_name(), &inner[..]),
+            _ => (state.database_name(), text),
+        };
+        // Without foreign key checks nothing cascades, on replicas either. A SET or a SET_VAR hint can switch them on.
+        if !are_off || [sql, text].iter().any(|it| has(it, b"foreign_key_checks")) {
+            deletes.push(tables_of(state, database, text));
+        }
+    }
+    for tables in deletes {
+        check_tables(executor, tables).await?;
     }
     Ok(())
 }
 
-/// Refuses a DELETE from tables that a cascade connects, which replicas could not apply.
-pub async fn check_delete(executor: &mut Executor<'_>, sql: &[u8]) -> Result<(), Failure> {
-    // Without foreign key checks nothing cascades, on replicas either. A SET_VAR hint can switch them on.
-    let checks = executor.state.setting(b"foreign_key_checks");
-    let are_off = checks.is_some_and(|it| it.eq_ignore_ascii_case(b"OFF") || it == b"0");
-    if are_off && !has(sql, b"foreign_key_checks") {
-        return Ok(());
-    }
-    let tables = tables_of(executor.state, sql);
-    let mut by_keyspace = BTreeMap::<&str, Vec<&str>>::new();
-    for (keyspace, table) in &tables {
-        by_keyspace.entry(keyspace).or_default().push(table);
-    }
-    for (keyspace, tables) in by_keyspace {
-        if tables.len() > 1 && executor.worker.topology.load().keyspace(keyspace).is_some() {
-            let inspector = Inspector::new(executor.own_account(), keyspace)?;
-            inspector.check_deletion(&tables).await?;
+/// A foreign key can connect two keyspaces, but not two replica sets.
+async fn check_tables(
+    executor: &mut Executor<'_>,
+    tables: Vec<QualifiedName>,
+) -> Result<(), Failure> {
+    let mut by_set = BTreeMap::<_, (String, Vec<QualifiedName>)>::new();
+    for (keyspace, table) in tables {
+        let snapshot = executor.worker.topology.load();
+        let route = snapshot.keyspace(&keyspace);
+        if let Some(shard) = route.and_then(|it| it.shards.first()) {
+            let together = by_set.entry(shard.replica_set.clone());
+            let name = (shard.schema.clone(), table);
+            together.or_insert((keyspace, Vec::new())).1.push(name);
         }
+    }
+    for (keyspace, tables) in by_set.into_values().filter(|it| it.1.len() > 1) {
+        let inspector = Inspector::new(executor.own_account(), &keyspace)?;
+        inspector.check_deletion(&tables).await?;
     }
     Ok(())
 }

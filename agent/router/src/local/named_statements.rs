@@ -6,7 +6,7 @@ use vt_planner::sharding::Refusal;
 use vt_sql::{Kind, LexOptions, Lexer, TokenKind};
 
 use super::alter::watches_alter;
-use super::deletes::watches_delete;
+use super::deletes::{check_deletes, watches_delete};
 use crate::analysis::prepare::{Source, source};
 use crate::analysis::{Analysis, analyse};
 use crate::backend::Failure;
@@ -61,12 +61,17 @@ impl NamedStatements<'_, '_> {
         let known = &mut self.executor.state.named_statements;
         let verb = match analysis.first.kind {
             Kind::Prepare { .. } => return self.prepare_named(key, sql, analysis).await,
-            Kind::Execute { .. } if known.contains_key(&key) => {
+            Kind::Execute { .. } if known.get(&key).is_some_and(|it| !it.is_on_server) => {
                 let bound = self.bind_named(&key, &sql[name.end..]).await?;
                 return Ok(NamedAction::Run(bound));
             }
-            Kind::Execute { .. } => "EXECUTE",
-            _ if known.remove(&key).is_some() => return Ok(NamedAction::Done),
+            Kind::Execute { .. } => {
+                Box::pin(check_deletes(self.executor, sql)).await?;
+                "EXECUTE"
+            }
+            _ if known.remove(&key).is_some_and(|it| !it.is_on_server) => {
+                return Ok(NamedAction::Done);
+            }
             _ => "DEALLOCATE PREPARE",
         };
         if self.executor.catalog_for(analysis).is_none() {
@@ -97,9 +102,9 @@ impl NamedStatements<'_, '_> {
         let catalog = self.executor.catalog_for(&inner);
         let catalog = catalog.or_else(|| self.executor.catalog_for(analysis));
         let is_watched = inner.first.kind == Kind::Ddl
-            && watches_alter(self.executor.worker, self.executor.state, &text)
-            || watches_delete(self.executor.state, &text);
-        if catalog.is_none() && !is_watched {
+            && watches_alter(self.executor.worker, self.executor.state, &text);
+        let is_on_server = catalog.is_none() && !is_watched;
+        if is_on_server && !watches_delete(self.executor.state, &text) {
             return Ok(NamedAction::Forward);
         }
         let bytes = |name: &[u8], sql: &[u8]| STATEMENT_BYTES_MIN.max(name.len() + sql.len());
@@ -121,14 +126,20 @@ impl NamedStatements<'_, '_> {
             };
             shaped = Box::pin(describer.shape(&mut catalog, &inner, &text)).await?;
         }
-        let statement = shaped.unwrap_or_else(|| self.executor.here(&text[..]));
-        self.executor.prepare_only(&statement).await?;
-        let (state, sql) = (&mut *self.executor.state, text);
-        let database = state.database_name().to_owned();
-        state
-            .named_statements
-            .insert(name, NamedStatement { database, sql });
-        Ok(NamedAction::Done)
+        let mut action = NamedAction::Forward;
+        if !is_on_server {
+            let statement = shaped.unwrap_or_else(|| self.executor.here(&text[..]));
+            self.executor.prepare_only(&statement).await?;
+            action = NamedAction::Done;
+        }
+        let state = &mut *self.executor.state;
+        let statement = NamedStatement {
+            database: state.database_name().to_owned(),
+            sql: text,
+            is_on_server,
+        };
+        state.named_statements.insert(name, statement);
+        Ok(action)
     }
 
     /// The statement's SQL with each `?` replaced by the value of a variable in `using`.

@@ -32,7 +32,7 @@ use crate::error::RouterError;
 use crate::execute::has_limits;
 use crate::local::LocalReply;
 use crate::local::alter::OnlineAlter;
-use crate::local::deletes::check_delete;
+use crate::local::deletes::check_deletes;
 use crate::local::engine::warn_of_engine;
 use crate::observe::metrics::QueryKind;
 use crate::pool::place::ServerPlace;
@@ -179,7 +179,7 @@ impl Session {
             return self.reply(reply, sequence).await;
         }
         if request.may_write && may_delete_from_several(sql, &self.state.common.lex) {
-            Box::pin(check_delete(&mut self.executor(), sql)).await?;
+            Box::pin(check_deletes(&mut self.executor(), sql)).await?;
         }
         let asks_router =
             self.context.diagnostics.is_some() && request.traits.intersects(Traits::ASKS_BACK);
