@@ -5,6 +5,7 @@
 
 mod batch;
 mod commit;
+mod counts;
 mod ddl;
 mod describe;
 mod found_rows;
@@ -36,9 +37,10 @@ use vt_interpreter::{Changes, Servers};
 use vt_planner::sharding::{Merged, NewIds, Part, Plan, Route, Scatter};
 use vt_sql::{Kind, Traits};
 use vt_wire::Capabilities;
-use vt_wire::error_code::{LOCK_DEADLOCK, QUERY_INTERRUPTED};
+use vt_wire::error_code::{LOCK_DEADLOCK, QUERY_INTERRUPTED, UNKNOWN_COLUMN};
 use vt_wire::scanner::Summary;
 
+pub use self::counts::fetch_counts;
 use self::ddl::DdlRun;
 pub use self::ddl::{run_own_ddl, run_yielding, warning};
 pub use self::describe::Describer;
@@ -64,7 +66,6 @@ use super::observe::metrics::QueryKind;
 use super::state::State;
 use super::transaction::Transaction;
 
-const UNKNOWN_COLUMN: u16 = 1054;
 const DUPLICATE_ENTRY: u16 = 1062;
 /// The most retries of an upsert. The last one also locks missing keys, so no other session can insert them first.
 const UPSERT_REPEATS_MAX: u8 = 2;

@@ -191,12 +191,12 @@ impl Session {
 
     fn begin_command(&mut self, incoming: &Incoming) {
         self.switches.replans = 0;
+        self.client.answered_error = None;
         // Do not record the single statements of a multi-statement query: the whole query is already recorded.
         if self.shared.recorders.is_active() && self.client.channel.joiner.is_none() {
             self.recording.add_command(&self.state, incoming.payload());
         }
         if let Some(trail) = &mut self.client.trail {
-            self.client.answered_error = None;
             trail.begin_command(&self.state, incoming.payload());
         }
     }
@@ -230,6 +230,14 @@ impl Session {
         if self.state.process.take_reported_deadlock() {
             let (worker, state) = (&self.worker, &mut self.state);
             Box::pin(self.transaction.roll_back_victim(worker, state)).await;
+        }
+        if self.transaction.affects_pending() {
+            let (state, error) = (&mut self.state, self.client.answered_error);
+            Box::pin(
+                self.transaction
+                    .end_with_pending(&self.worker, state, error),
+            )
+            .await;
         }
         self.end_command(&result, Instant::now());
         result

@@ -12,6 +12,7 @@ mod gates;
 mod named_locks;
 pub mod parallel;
 mod participants;
+mod pending;
 mod savepoints;
 mod single_writer;
 mod start;
@@ -30,6 +31,7 @@ use self::characteristics::Characteristics;
 pub use self::commit::Committer;
 pub use self::named_locks::concerns_lock;
 use self::participants::Participant;
+use self::pending::Effect;
 use self::start::Start;
 use super::backend::sink::Sink;
 use super::backend::{Failure, Request, Target, Worker, settle, single};
@@ -49,6 +51,10 @@ pub struct Transaction {
     /// Where the last statement was sent by its plan.
     last_target: Option<Target>,
     characteristics: Characteristics,
+    /// What the running statement does to a pending SET TRANSACTION.
+    effect: Effect,
+    /// What is pending on the session's own connection may differ from `characteristics`.
+    may_own_differ: bool,
     start: Start,
     /// The router began the transaction for one statement, without the client's knowledge.
     is_implicit: bool,
@@ -91,7 +97,12 @@ impl Transaction {
             _ if is_at_lock_holder => {
                 Box::pin(self.run_at_lock_holder(worker, own, sink, request)).await
             }
-            None => pin!(single::run(worker, own, sink, request)).await,
+            None => {
+                if self.has_pending(own) {
+                    Box::pin(self.before_request_with_pending(worker, own, request)).await?;
+                }
+                pin!(single::run(worker, own, sink, request)).await
+            }
             Some(index) => Box::pin(self.run_at(index, worker, own, sink, request)).await,
         };
         if !self.others.is_empty() {
@@ -102,12 +113,8 @@ impl Transaction {
             self.note_writer(own, request);
         }
         let is_done = result.as_ref().is_ok_and(|it| it.error.is_none());
-        if is_done
-            && request.traits.contains(Traits::NEXT_TRANSACTION)
-            && let Some(sql) = request.sql(own.common.capabilities)
-        {
-            self.characteristics.follow_session(&own.common.settings);
-            self.characteristics.choose(sql);
+        if is_done && request.traits.contains(Traits::NEXT_TRANSACTION) {
+            Box::pin(self.record_pending(own, request)).await;
         }
         self.note_start(worker, own, request, was_unused, is_done);
         result
@@ -132,6 +139,7 @@ impl Transaction {
             && own.pins.locks.is_empty()
             && own.common.variables.transaction_mode != Some(Mode::Single)
             && !self.is_unused(own)
+            && !self.has_pending(own)
     }
 
     /// False if the session's own connection can end the transaction, or set a savepoint, by itself.
@@ -219,6 +227,7 @@ impl Transaction {
     pub fn end_command(&mut self, worker: &Worker, own: &State) {
         if !own.is_in_transaction() && !own.pins.next_transaction {
             self.characteristics.forget_choice();
+            self.may_own_differ = false;
             self.leftovers = None;
         }
         if !self.others.is_empty() {

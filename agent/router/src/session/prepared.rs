@@ -175,6 +175,9 @@ impl Session {
         if self.state.leave_broken(request.ends_transaction, true)? {
             return self.reply(LocalReply::Done, sequence).await;
         }
+        if self.transaction.has_pending(&self.state) {
+            Box::pin(self.begin_with_pending(sql, request.traits)).await?;
+        }
         if is_ddl && let Some(reply) = Box::pin(self.alter_online(sql)).await? {
             return self.reply(reply, sequence).await;
         }

@@ -22,7 +22,7 @@ use crate::backend::user_variable::read_variable;
 use crate::backend::{Request, Worker};
 use crate::definitions::may_delete_from_several;
 use crate::error::RouterError;
-use crate::execute::{ConsistentSnapshot, has_limits};
+use crate::execute::{ConsistentSnapshot, fetch_counts, has_limits};
 use crate::local::alter::watches_one_of;
 use crate::local::deletes::check_deletes;
 use crate::local::diagnostics::show_diagnostics;
@@ -56,6 +56,9 @@ impl Session {
         if !is_alone && self.runs_one_by_one(&analysis, sql) {
             return Box::pin(self.query_one_by_one(incoming)).await;
         }
+        if self.transaction.has_pending(&self.state) {
+            Box::pin(self.begin_with_pending(sql, analysis.traits)).await?;
+        }
         if is_rare(&analysis.first.kind)
             && let Some(reply) = Box::pin(self.answer_rare(sql)).await?
         {
@@ -71,17 +74,11 @@ impl Session {
         if self.state.leave_broken(end_of(analysis.plan), is_alone)? {
             return self.reply(LocalReply::Done, sequence).await;
         }
-        // A query with an upload is not split, even if one of its statements must be checked.
-        if analysis.uploads && !is_alone
-            || analysis.first.kind == Kind::Delete
-                && may_delete_from_several(sql, &self.state.common.lex)
-        {
+        if may_need_delete_check(&analysis, sql, &self.state) {
             Box::pin(check_deletes(&mut self.executor(), sql)).await?;
         }
-        if is_alone
-            && is_named_statement(&analysis.first.kind)
-            && Box::pin(self.named_statement(incoming, &analysis)).await?
-        {
+        let is_named = is_alone && is_named_statement(&analysis.first.kind);
+        if is_named && Box::pin(self.named_statement(incoming, &analysis)).await? {
             return Ok(());
         }
         let sql = incoming.text();
@@ -97,16 +94,26 @@ impl Session {
             let executor = &mut self.executor();
             Box::pin(ConsistentSnapshot { executor }.reopen_snapshot(&catalog)).await?;
         }
+        if analysis.traits.intersects(Traits::COUNTS) {
+            Box::pin(fetch_counts(&mut self.executor(), &analysis)).await?;
+        }
         if (has_limits(&self.state, analysis.traits)
             || self.rewriter().may_restate(analysis.traits))
             && let Err(error) = self.adjust(incoming, &mut analysis)
         {
             let (mut executor, sql) = (self.executor(), incoming.text());
-            return Err(Box::pin(executor.explain_refusal(error, &analysis, sql))
-                .await
-                .into());
+            let error = Box::pin(executor.explain_refusal(error, &analysis, sql)).await;
+            return Err(error.into());
         }
         pin!(self.send_query(incoming, analysis, digest)).await
+    }
+
+    pub(super) async fn begin_with_pending(&mut self, sql: &[u8], traits: Traits) -> Handled {
+        let (worker, state) = (&self.worker, &mut self.state);
+        let begun = self
+            .transaction
+            .begin_with_pending(worker, state, (sql, traits));
+        Ok(begun.await?)
     }
 
     pub(super) async fn query_and_answer(&mut self, incoming: &mut Incoming) -> Handled {
@@ -392,4 +399,10 @@ fn is_named_statement(kind: &Kind) -> bool {
         kind,
         Kind::Prepare { .. } | Kind::Execute { .. } | Kind::Deallocate { .. }
     )
+}
+
+fn may_need_delete_check(analysis: &Analysis, sql: &[u8], state: &State) -> bool {
+    // A query with an upload is not split, even if one of its statements must be checked.
+    analysis.uploads && analysis.first.rest.is_some()
+        || analysis.first.kind == Kind::Delete && may_delete_from_several(sql, &state.common.lex)
 }

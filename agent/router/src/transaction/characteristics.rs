@@ -5,8 +5,8 @@ use std::rc::Rc;
 
 use crate::pool::settings::Settings;
 
-const ISOLATION: &[u8] = b"transaction_isolation";
-const READ_ONLY: &[u8] = b"transaction_read_only";
+pub(super) const ISOLATION: &[u8] = b"transaction_isolation";
+pub(super) const READ_ONLY: &[u8] = b"transaction_read_only";
 
 #[derive(Default)]
 pub(super) struct Characteristics {
@@ -21,11 +21,11 @@ fn mentions(sql: &[u8], word: &[u8]) -> bool {
         .any(|it| it.eq_ignore_ascii_case(word))
 }
 
-fn sets_level(sql: &[u8]) -> bool {
+pub(super) fn sets_level(sql: &[u8]) -> bool {
     mentions(sql, b"ISOLATION")
 }
 
-fn sets_access(sql: &[u8]) -> bool {
+pub(super) fn sets_access(sql: &[u8]) -> bool {
     mentions(sql, b"ONLY") || mentions(sql, b"WRITE")
 }
 
@@ -61,6 +61,12 @@ impl Characteristics {
 
     pub fn forget_choice(&mut self) {
         self.chosen.clear();
+    }
+
+    /// Forgets the characteristics that a SET SESSION has replaced.
+    pub fn forget_replaced(&mut self, level: bool, access: bool) {
+        self.chosen
+            .retain(|it| !(level && sets_level(it) || access && sets_access(it)));
     }
 
     pub fn is_chosen(&self) -> bool {

@@ -12,6 +12,7 @@ use vt_wire::error_code::{self, ErrorCode};
 use vt_wire::scanner::Summary;
 
 use super::branches::commit_alone;
+use super::pending::Effect;
 use super::{ROLLBACK, Transaction};
 use crate::backend::sink::Sink;
 use crate::backend::{Failure, PreparedUse, Request, Target, Worker, internal, settle, single};
@@ -32,6 +33,8 @@ const BEGIN_UNCOMMITTED: [&[u8]; 2] = [
 pub(super) struct Joining {
     pub statements: Vec<Vec<u8>>,
     joined: Option<Joined>,
+    /// The statements begin no transaction. They only pass on a SET TRANSACTION, for one statement under autocommit.
+    is_for_one_statement: bool,
 }
 
 pub(super) struct Participant {
@@ -102,6 +105,14 @@ impl Transaction {
         (id, first): (CommitId, Option<&ReplicaSetName>),
         (index, target): (usize, Option<&Target>),
     ) -> Joining {
+        if self.effect == Effect::Uses && self.has_pending(own) {
+            self.may_own_differ = true;
+            return Joining {
+                statements: self.before_beginning(own),
+                joined: None,
+                is_for_one_statement: true,
+            };
+        }
         let participant = &self.others[index];
         // Without autocommit, any statement begins the transaction.
         let is_part = !participant.is_side_connection
@@ -118,7 +129,11 @@ impl Transaction {
             .concat(),
             None => self.plain_joining(own),
         };
-        Joining { statements, joined }
+        Joining {
+            statements,
+            joined,
+            is_for_one_statement: false,
+        }
     }
 
     fn plain_joining(&self, own: &State) -> Vec<Vec<u8>> {
@@ -270,7 +285,7 @@ pub(super) async fn join(
     (state.has_written, state.joined) = (false, joining.joined.clone().map(Box::new));
     for sql in &joining.statements {
         let mut begin = internal::beginning(sql, state, request.target.as_ref())?;
-        begin.may_wait = true;
+        begin.may_wait = !joining.is_for_one_statement;
         internal::run(worker, state, &mut begin).await?;
     }
     Ok(())

@@ -11,7 +11,7 @@ use vt_wire::packet::{HEADER_LENGTH, put_packet};
 use crate::analysis::{Analysis, analyse};
 use crate::backend::{Failure, Savepoint, Target};
 use crate::error::RouterError;
-use crate::execute::{COM_STMT_PREPARE, Describer, ServerStatement};
+use crate::execute::{COM_STMT_PREPARE, Describer, ServerStatement, fetch_counts};
 use crate::net::socket::{give_back, lend_buffer};
 use crate::observe::metrics::QueryKind;
 use crate::rewrite::parameters::{Bound, bind};
@@ -85,6 +85,9 @@ impl Session {
             is_binary: true,
         };
         let mut analysis = analyse(&bound.sql, &self.state.common.lex)?;
+        if analysis.traits.intersects(Traits::COUNTS) {
+            Box::pin(fetch_counts(&mut self.executor(), &analysis)).await?;
+        }
         let restated = self.rewriter().restate(&bound.sql, &mut analysis)?;
         Box::pin(self.execute_text(restated.unwrap_or(bound.sql), &analysis, form)).await?;
         Ok(None)
