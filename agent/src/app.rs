@@ -6,6 +6,7 @@ use std::{
     io::ErrorKind,
     net::{SocketAddr, TcpListener},
     path::{Path, PathBuf},
+    pin::pin,
     sync::Arc,
     time::{Duration, Instant},
 };
@@ -100,17 +101,21 @@ pub async fn run(config: Config, config_path: PathBuf) -> anyhow::Result<()> {
 
     // The routing snapshots that coordinators have sent or confirmed. The users' MySQL accounts are synced to them.
     let snapshots = watch::Sender::new(Arc::default());
-    let supervised = start_supervisor(
-        &config,
-        &config_path,
+    // From here on the agent has child processes. A signal without a handler would leave them half started.
+    let mut stop_signal = pin!(catch_stop_signals()?);
+    let own = (&config, config_path.as_path());
+    let starting = start_supervisor(
+        own,
         known_users(&config, &snapshots)?,
         shared.tasks.clone(),
         &mut registry,
-        &cancel,
-        &mut tasks,
-    )
-    .await
-    .context("cannot start the supervisor of mysqld")?;
+        (&cancel, &mut tasks),
+    );
+    let supervised = tokio::select! {
+        started = starting => started.context("cannot start the supervisor of mysqld")?,
+        // The guard is then no child of the agent, and the wait for it can take a minute.
+        () = &mut stop_signal, if is_under_systemd() => return Ok(()),
+    };
     let (topology, kept) = kept_topology(&config.data_dir, &shared);
     let (elsewhere, questions) = asking();
     let tracing = start_tracing(&config, &mut registry, &cancel, &mut tasks)?;
@@ -118,7 +123,6 @@ pub async fn run(config: Config, config_path: PathBuf) -> anyhow::Result<()> {
     let (live, others) = (live.as_ref(), (elsewhere, archives));
     let router = start_router(&config, live, &topology, others, tracing, &mut registry)
         .context("cannot start the router")?;
-    let own = (&config, config_path.as_path());
     let handle = supervised.as_ref().map(|(handle, ..)| handle);
     let rows = row_checker(&config, &shared, handle)?;
     if let Some((handle, _, known)) = &supervised {
@@ -151,7 +155,7 @@ pub async fn run(config: Config, config_path: PathBuf) -> anyhow::Result<()> {
     };
     tasks.spawn(http::serve(incoming, pages, cancel.clone()));
     announce(&started);
-    wait_for_signal().await?;
+    stop_signal.await;
     stop(router, cancel, tasks).await;
     Ok(())
 }
@@ -342,13 +346,11 @@ fn start_streams(
 }
 
 async fn start_supervisor(
-    config: &Config,
-    config_path: &Path,
+    (config, config_path): (&Config, &Path),
     users: KnownUsers,
     task_line: TaskChannels,
     registry: &mut Registry,
-    cancel: &CancellationToken,
-    tasks: &mut JoinSet<()>,
+    (cancel, tasks): (&CancellationToken, &mut JoinSet<()>),
 ) -> anyhow::Result<Option<Supervised>> {
     let Some((tablet, mysqld)) = &config.tablet else {
         return Ok(None);
@@ -399,9 +401,13 @@ async fn start_supervisor(
     Ok(Some((handle, arrivals, known)))
 }
 
+fn is_under_systemd() -> bool {
+    env::var_os("NOTIFY_SOCKET").is_some()
+}
+
 /// The program and configuration for starting the guard, mysqld's parent process. `None` if systemd starts it.
 fn guard_program(config_path: &Path) -> anyhow::Result<Option<(PathBuf, PathBuf)>> {
-    if env::var_os("NOTIFY_SOCKET").is_some() {
+    if is_under_systemd() {
         return Ok(None);
     }
     let program = env::current_exe().context("cannot find the path of the vt-agent program")?;
@@ -548,16 +554,18 @@ fn take_lock(data_dir: &Path) -> anyhow::Result<File> {
     })
 }
 
-async fn wait_for_signal() -> anyhow::Result<()> {
+/// Installs the handlers at once. The future ends at SIGTERM or SIGINT, even if that came before its first poll.
+fn catch_stop_signals() -> anyhow::Result<impl Future<Output = ()>> {
     let mut terminate =
         signal(SignalKind::terminate()).context("cannot install the SIGTERM handler")?;
     let mut interrupt =
         signal(SignalKind::interrupt()).context("cannot install the SIGINT handler")?;
-    tokio::select! {
-        _ = terminate.recv() => {}
-        _ = interrupt.recv() => {}
-    }
-    Ok(())
+    Ok(async move {
+        tokio::select! {
+            _ = terminate.recv() => {}
+            _ = interrupt.recv() => {}
+        }
+    })
 }
 
 /// Stops the agent. Sessions are drained first, while the tablet is still supervised.
