@@ -9,6 +9,9 @@ use crate::servers::{Changes, ERRORS_OF_WAITING, Lookups, Row, Servers};
 const CONDITIONS_MAX: usize = 1_024;
 /// The most writes in one packet. The router holds all their warnings at once.
 const WRITES_TOGETHER_MAX: usize = 16;
+/// How deeply generated statements may nest. A REPLACE runs itself again after deleting its duplicates, so without a
+/// limit it would never end if that DELETE missed them.
+const DEPTH_MAX: u8 = 64;
 /// MySQL's ER_DUP_ENTRY.
 const DUPLICATE_ENTRY: u16 = 1062;
 
@@ -36,7 +39,12 @@ pub async fn run_steps<S: Servers>(
     new_ids: Option<&NewIds>,
 ) -> Result<Changes, S::Error> {
     let mut total = Changes::default();
-    run_in_turn(servers, steps, Counting { weight: 1, new_ids }, &mut total).await?;
+    let counting = Counting {
+        weight: 1,
+        new_ids,
+        depth: 0,
+    };
+    run_in_turn(servers, steps, counting, &mut total).await?;
     Ok(total)
 }
 
@@ -46,6 +54,8 @@ struct Counting<'a> {
     /// How much each row that the step changes adds to the client's affected row count.
     weight: u64,
     new_ids: Option<&'a NewIds>,
+    /// How many generated statements enclose the step.
+    depth: u8,
 }
 
 impl Counting<'_> {
@@ -162,9 +172,14 @@ async fn run_inner<S: Servers>(
     counting: Counting<'_>,
     total: &mut Changes,
 ) -> Result<(), S::Error> {
+    if counting.depth == DEPTH_MAX {
+        let what = "a write whose rows the router cannot find again by their key; send a DELETE and an INSERT instead";
+        return Err(Refusal::Construct(what.to_owned()).into());
+    }
     let plan = servers.prepare_inner(sql).await?;
     let counting = Counting {
         new_ids: plan.new_ids.as_ref().or(counting.new_ids),
+        depth: counting.depth + 1,
         ..counting
     };
     match plan.route {
