@@ -88,6 +88,16 @@ pub fn tagged_plain(value: Option<&[u8]>) -> Vec<u8> {
     value.map_or(Vec::new(), |it| [&[PLAIN], it].concat())
 }
 
+/// The condition that two instants have this local time in the session's zone.
+///
+/// It never converts the time itself: MySQL takes the first instant in a named zone, but may take the second in the
+/// SYSTEM zone. It tries the offsets of the day before and the day after instead, which may differ by any amount.
+fn is_ambiguous_time(time: &str) -> String {
+    let first = format!("UNIX_TIMESTAMP({time} - INTERVAL 1 DAY) + 86400");
+    let second = format!("UNIX_TIMESTAMP({time} + INTERVAL 1 DAY) - 86400");
+    format!("{first} < {second} AND FROM_UNIXTIME({first}) = FROM_UNIXTIME({second})")
+}
+
 impl Form {
     /// How to read a table's column exactly, given its `DATA_TYPE` and `COLLATION_NAME` in `information_schema`.
     pub fn of_column(data_type: &str, collation: &str) -> Self {
@@ -160,9 +170,7 @@ impl Form {
             // Refuse a date that is invalid here: the session that will write it has the same settings as this one.
             Form::Date | Form::DateTime => unless(format!("ISNULL(CAST({utf8} AS DATETIME(6)))")),
             // Refuse times in the hour that repeats when clocks go back: a derived table keeps only the local time.
-            Form::Timestamp => unless(format!(
-                "UNIX_TIMESTAMP({column} + INTERVAL 1 HOUR) - UNIX_TIMESTAMP({column} + INTERVAL 0 HOUR) > 3600"
-            )),
+            Form::Timestamp => unless(is_ambiguous_time(column)),
             Form::Json => format!("CONCAT(x'{PLAIN:02x}', {})", json::select(column)),
         }
     }
