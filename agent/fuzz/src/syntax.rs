@@ -21,6 +21,7 @@ pub fn check(input: &[u8]) {
         pipes_as_concat: modes & 1 != 0,
         high_not_precedence: modes & 2 != 0,
         zero_is_a_value: modes & 4 != 0,
+        ..Modes::default()
     };
     let sql = choices.rest();
     let mut from = 0;

@@ -64,6 +64,8 @@ pub struct Modes {
     pub high_not_precedence: bool,
     /// NO_AUTO_VALUE_ON_ZERO: an inserted 0 is stored, and generates no AUTO_INCREMENT value.
     pub zero_is_a_value: bool,
+    /// PAD_CHAR_TO_FULL_LENGTH: a CHAR value is read with its trailing spaces.
+    pub pads_chars: bool,
 }
 
 impl Modes {
@@ -78,6 +80,7 @@ impl Modes {
             pipes_as_concat: has(b"PIPES_AS_CONCAT") || has(b"ANSI"),
             high_not_precedence: has(b"HIGH_NOT_PRECEDENCE"),
             zero_is_a_value: has(b"NO_AUTO_VALUE_ON_ZERO"),
+            pads_chars: has(b"PAD_CHAR_TO_FULL_LENGTH"),
         }
     }
 }

@@ -3,6 +3,7 @@
 pub mod by_key;
 pub mod column_values;
 pub mod computed_values;
+pub mod enum_errors;
 pub mod explicit_ids;
 pub mod in_place;
 pub mod insert;
@@ -12,3 +13,4 @@ pub mod insert_source;
 pub mod keyspace_ids;
 pub mod locks;
 pub mod skipped_row;
+pub mod stored_value;

@@ -39,3 +39,5 @@ impl Default for KeyLimits {
         }
     }
 }
+/// The most keys in one statement. With many more, MySQL stops using an index for them.
+pub const KEYS_PER_STATEMENT: usize = 1_000;

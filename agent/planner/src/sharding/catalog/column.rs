@@ -104,6 +104,12 @@ impl Column {
         matches!(self.kind, ColumnKind::Date | ColumnKind::DateTime)
     }
 
+    /// Whether it is an ENUM or SET with the member `''`.
+    pub(crate) fn has_empty_member(&self) -> bool {
+        let places = ["('',", ",'',", ",'')", "('')"];
+        self.kind == ColumnKind::Named && places.iter().any(|it| self.definition.contains(it))
+    }
+
     /// Whether IGNORE or a non-strict `sql_mode` would replace NULL by a value that belongs in another shard. Vindexes
     /// hash NULL like ''.
     pub(crate) fn converts_null(&self) -> bool {

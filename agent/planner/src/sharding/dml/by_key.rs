@@ -11,8 +11,10 @@ use vt_sql::{
 };
 use vt_vschema::vindex::{Destination, KeyspaceId};
 
+use super::enum_errors;
 use super::locks::Locks;
 use crate::sharding::context::Statement;
+use crate::sharding::limits::KEYS_PER_STATEMENT;
 use crate::sharding::plan::query::{Item, Query};
 use crate::sharding::refusal::{Refusal, construct};
 use crate::sharding::sql::clauses::has_subquery;
@@ -20,9 +22,6 @@ use crate::sharding::sql::literal::is_literal;
 use crate::sharding::table;
 use crate::sharding::table::identity::condition;
 use crate::sharding::table::{RoutedTable, identity, owners};
-
-/// The most keys in one statement. With many more, MySQL stops using an index for them.
-const KEYS_PER_STATEMENT: usize = 1_000;
 
 /// What a statement does to the rows of one of its tables.
 pub struct Change<'s, 'a> {
@@ -198,6 +197,12 @@ impl<'s, 'a> Change<'s, 'a> {
                 });
             }
         }
+        enum_errors::check_keys(
+            self.statement,
+            self.used,
+            &self.identity,
+            &Vec::from_iter(seen),
+        )?;
         Ok(found)
     }
 

@@ -11,24 +11,22 @@ use vt_sql::{
         Function, NodeId, NodeKind,
         names::{Owner, Source},
     },
-    unquote,
-    value::string,
 };
 use vt_vschema::{TableVindex, vindex::Destination};
 
 use super::pass::{PassOutcome::Unchanged, PassResult, planned, rewritten};
-use crate::sharding::catalog::column::ColumnKind;
 use crate::sharding::catalog::sequence::NewIds;
 use crate::sharding::dml::insert::Insert;
 use crate::sharding::dml::insert_rows::{Duplicates, InsertRows};
 use crate::sharding::dml::skipped_row::{self, Duplicate};
-use crate::sharding::dml::{computed_values, explicit_ids, keyspace_ids};
+use crate::sharding::dml::{
+    computed_values, enum_errors, explicit_ids, keyspace_ids, stored_value,
+};
 use crate::sharding::lookup::consistent::ConsistentLookup;
 use crate::sharding::plan::query::{Item, Query};
 use crate::sharding::plan::{Answer, Route, StepKind, WriteStep};
 use crate::sharding::refusal::{Refusal, construct};
 use crate::sharding::select::target::Target;
-use crate::sharding::sql::literal::{Key, stored_literal};
 use crate::sharding::table;
 use crate::sharding::table::{identity, owners};
 
@@ -324,7 +322,8 @@ impl<'a> Conflicts<'a> {
                 found.insert(row.as_slice(), owners(insert.table, Destination::One(id)));
             }
         }
-        let (rows, shards) = found.into_iter().unzip();
+        let (rows, shards): (Vec<_>, _) = found.into_iter().unzip();
+        enum_errors::check_keys(statement, insert.table, &identity, &rows)?;
         Ok(Conflicts {
             identity,
             rows,
@@ -353,59 +352,12 @@ fn values(
         let is_numbered = columns.any(|it| it.is_numbered && it.name.eq_ignore_case(column));
         match value {
             Some(value) if value.eq_ignore_ascii_case(b"NULL") => return Ok(None),
-            Some(value) => values.push(as_stored(insert, column, value)?),
+            Some(value) => values.push(stored_value::of(insert, column, value)?),
             None if is_numbered => return Ok(None),
             None => return Err(Refusal::NoKey(column.clone())),
         }
     }
     Ok(Some(values))
-}
-
-/// Converts a literal to the value that the column would store. Otherwise 1 would also match '01', and 1.6 miss 2.
-fn as_stored(insert: &Insert<'_, '_>, name: &str, value: &[u8]) -> Result<Vec<u8>, Refusal> {
-    let refuse = || {
-        construct(format!(
-            "REPLACE, IGNORE or ON DUPLICATE KEY UPDATE with a value that MySQL would convert for the unique column {name}; write the value as the column stores it"
-        ))
-    };
-    let Some(column) = insert.table.column(insert.statement, name.as_bytes()) else {
-        return refuse();
-    };
-    let is_quoted = value.ends_with(b"'");
-    Ok(
-        match (
-            stored_literal(value, insert.statement.options, column.kind),
-            column.kind,
-        ) {
-            (Key::Integer(number), _) => number.to_string().into_bytes(),
-            (Key::Text(text), _) if !column.holds(&text) => return refuse(),
-            (Key::Text(text), ColumnKind::Binary | ColumnKind::FixedBinary(_)) => {
-                string("binary", &text).into_bytes()
-            }
-            (Key::Text(text), _) if text.is_ascii() && *unquote(value) != *text || !is_quoted => {
-                string("utf8mb4", &text).into_bytes()
-            }
-            (_, ColumnKind::Text | ColumnKind::FixedText) if is_quoted => value.to_vec(),
-            (
-                _,
-                ColumnKind::Decimal
-                | ColumnKind::Date
-                | ColumnKind::Time
-                | ColumnKind::DateTime
-                | ColumnKind::Year,
-            ) => {
-                let kind = column
-                    .definition
-                    .split(' ')
-                    .next()
-                    .unwrap_or_default()
-                    .replace("timestamp", "datetime");
-                [b"CAST(", value, b" AS ", kind.as_bytes(), b")"].concat()
-            }
-            (_, ColumnKind::Named | ColumnKind::Bit | ColumnKind::Double) => value.to_vec(),
-            _ => return refuse(),
-        },
-    )
 }
 
 /// Runs the statement with a no-op update in the conflicting row's shard, so that MySQL validates the new row and fires

@@ -8,12 +8,11 @@ use vt_sql::{
         NodeId, NodeKind,
         names::{Owner, Source, TableId},
     },
-    value::string,
 };
 
 use super::constants::with_clock;
 use super::pass::{PassOutcome::Unchanged, PassResult, planned, rewritten};
-use crate::sharding::catalog::column::Column;
+use crate::sharding::dml::enum_errors;
 use crate::sharding::dml::insert::Insert;
 use crate::sharding::dml::insert_batches::Batches;
 use crate::sharding::dml::insert_source::target_columns;
@@ -75,7 +74,10 @@ fn with_rows(
     }
     for (place, name) in names.iter().enumerate() {
         if let Some(column) = insert.table.column(statement, name) {
-            check_copy(column, rows.iter().map(|it| &it[place][..]))?;
+            let values = rows.iter().map(|it| &it[place][..]);
+            enum_errors::check_copy(column, values, || {
+                enum_errors::is_in_query(insert, place, locks_of_source(insert, query))
+            })?;
         }
     }
     let rows = rows
@@ -98,26 +100,6 @@ fn without_options(query: &[u8], options: &LexOptions) -> Vec<u8> {
     let tokens = Lexer::new(query, options).map(|it| it.span.of(query));
     let kept = tokens.filter(|token| !OPTIONS.iter().any(|it| it.eq_ignore_ascii_case(token)));
     kept.flatten().copied().collect()
-}
-
-/// Refuses an ENUM's empty error value: MySQL copies it between columns, but rejects it as a literal.
-pub fn check_copy<'v>(
-    column: &Column,
-    mut values: impl Iterator<Item = &'v [u8]>,
-) -> Result<(), Refusal> {
-    let definition = &column.definition;
-    let has_empty = ["('',", ",'',", ",'')", "('')"]
-        .iter()
-        .any(|it| definition.contains(it));
-    let empty = string("utf8mb4", b"").into_bytes();
-    if definition.starts_with("enum(") && !has_empty && values.any(|it| it == empty) {
-        construct(format!(
-            "copying rows between shards when their ENUM column {} holds the error value ''; correct those rows first",
-            column.name
-        ))
-    } else {
-        Ok(())
-    }
 }
 
 /// Refuses ON DUPLICATE KEY UPDATE that names columns of the query, because the query is replaced by its rows.
@@ -162,10 +144,18 @@ fn with_locks(insert: &Insert<'_, '_>, query: NodeId) -> Vec<u8> {
         return Locks::like_the_write(statement, all, table).text(statement, query);
     }
     let mut text = statement.text(query).to_vec();
-    if all.len() > 1 && statement.catalog.locks_sources() && may_lock(insert, query) {
-        text.extend_from_slice(b" FOR SHARE");
-    }
+    text.extend_from_slice(locks_of_source(insert, query));
     text
+}
+
+/// The locking clause to append to the query, if any.
+fn locks_of_source(insert: &Insert<'_, '_>, query: NodeId) -> &'static [u8] {
+    let locks = insert.all.len() > 1 && insert.statement.catalog.locks_sources();
+    if locks && may_lock(insert, query) {
+        b" FOR SHARE"
+    } else {
+        b""
+    }
 }
 
 /// Whether FOR SHARE may be appended to the query.

@@ -4,16 +4,17 @@
 use vt_sql::{
     splice::{qualified, quoted},
     syntax::NodeKind,
+    value::Form,
 };
 use vt_vschema::vindex::Destination;
 
-use super::insert_select::check_copy;
 use super::lookup_writes::uncounted;
 use super::pass::{PassOutcome::Unchanged, PassResult, nested_writes};
 use super::update_delete::sets_key;
 use crate::sharding::catalog::column::{Column, ColumnKind};
 use crate::sharding::context::Statement;
 use crate::sharding::dml::by_key::{Change, MatchedRow};
+use crate::sharding::dml::{enum_errors, stored_value};
 use crate::sharding::plan::{StepKind, WriteStep};
 use crate::sharding::refusal::{Refusal, construct};
 use crate::sharding::table;
@@ -45,7 +46,7 @@ pub fn run(statement: &Statement<'_>, all: &[RoutedTable<'_>]) -> PassResult {
     if !moving.is_empty() {
         check_table(statement, used)?;
     }
-    check_values(&change, &stored, &moving)?;
+    check_values(&change, used, &stored, &moving)?;
     let table = qualified(used.keyspace.name, &used.name);
     let mut steps = Vec::new();
     for rows in moving.chunks(ROWS_PER_STATEMENT) {
@@ -94,6 +95,7 @@ fn check_table(statement: &Statement<'_>, used: &RoutedTable<'_>) -> Result<(), 
 /// Refuses to move rows with values that an INSERT would not store unchanged.
 fn check_values(
     change: &Change<'_, '_>,
+    used: &RoutedTable<'_>,
     stored: &[&Column],
     moving: &[MatchedRow<'_>],
 ) -> Result<(), Refusal> {
@@ -101,7 +103,19 @@ fn check_values(
         let kept = moving
             .iter()
             .filter(|it| change.new_value(it, &column.name).is_none());
-        check_copy(column, kept.map(|it| &it.more[place][..]))?;
+        let kept = Vec::from_iter(kept);
+        if column.is_updated
+            && column.form == Form::Timestamp
+            && !defaults_to_now(column)
+            && !kept.is_empty()
+        {
+            stored_value::check_unambiguous(change.statement, column, &now(column))?;
+        }
+        for rows in kept.chunks(ROWS_PER_STATEMENT) {
+            enum_errors::check_copy(column, rows.iter().map(|it| &it.more[place][..]), || {
+                enum_errors::is_in_rows(change.statement, used, column, &change.condition(rows))
+            })?;
+        }
         let is_zero = |row: &MatchedRow<'_>| {
             let value = change
                 .new_value(row, &column.name)
@@ -137,6 +151,7 @@ fn insertion(
             match change.new_value(row, &column.name) {
                 Some(_) if change.sets_default(&column.name) => b"DEFAULT".to_vec(),
                 Some(value) => value.to_vec(),
+                None if column.is_updated && defaults_to_now(column) => b"DEFAULT".to_vec(),
                 None if column.is_updated => now(column),
                 None => old.clone(),
             }
@@ -154,6 +169,12 @@ fn insertion(
         &rows.join(&b", "[..]),
     ]
     .concat()
+}
+
+/// Whether DEFAULT stores the current instant, as ON UPDATE does. A call of CURRENT_TIMESTAMP gives only the local time.
+fn defaults_to_now(column: &Column) -> bool {
+    let default = column.default_expression.as_deref();
+    column.form == Form::Timestamp && default.is_some_and(|it| it.as_bytes() == now(column))
 }
 
 /// CURRENT_TIMESTAMP with the column's fractional precision.
