@@ -150,7 +150,8 @@ def duplicates_are_searched_by_the_value_that_mysql_would_store(stage: Stage) ->
         ("SET('a', 'b')", ("'a,b'", "'b,a'", "DEFAULT", converted), ("'a'", "'a,c'", "''", converted), ("'a,b'", "'a,b'", "DEFAULT", "")),
         ("BIT(8)", *((old, new, "DEFAULT", "") for old in ("0", "1", "49") for new in ("'1'", "_binary'1'", "''", "b'1'", "x'31'", "1"))),
         ("DOUBLE(8, 2)", ("1.23", "1.234", "DEFAULT", converted), ("1.23", "'1.234'", "DEFAULT", converted), ("1.23", "1.23", "DEFAULT", "")),
-        ("CHAR(5)", ("'a'", "'a'", "PAD_CHAR_TO_FULL_LENGTH", "PAD_CHAR_TO_FULL_LENGTH")),
+        ("CHAR(5) COLLATE utf8mb4_general_ci", ("'a'", "'a'", "PAD_CHAR_TO_FULL_LENGTH", "")),
+        ("CHAR(5) COLLATE utf8mb4_0900_ai_ci", ("'a'", "'a'", "PAD_CHAR_TO_FULL_LENGTH", "PAD_CHAR_TO_FULL_LENGTH")),
     ):
         table = KeyedTable(stage, f"{definition} UNIQUE", "code, id")
         for (old, new, mode, words), form in itertools.product(rows, ("REPLACE {}", "INSERT IGNORE {}", "INSERT {} ON DUPLICATE KEY UPDATE n = 9")):
