@@ -1,6 +1,7 @@
 //! Lists the contended locks in mysqld, with their holders and waiters. It kills no session.
 
 use vt_agent_core::locks::{Lock, ROW, Session};
+use vt_workflow::SECONDS_IN_STATE;
 
 use super::{
     IS_CLIENT,
@@ -28,7 +29,7 @@ type LockRow = (
 fn session_columns() -> String {
     format!(
         "processlist_id, COALESCE(processlist_user, ''), name IN {APPLIERS}, COALESCE({IS_CLIENT}, 0), \
-         COALESCE(processlist_command = 'Sleep', 0), GREATEST(COALESCE(processlist_time, 0), 0)"
+         COALESCE(processlist_command = 'Sleep', 0), {SECONDS_IN_STATE}"
     )
 }
 

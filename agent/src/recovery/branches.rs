@@ -8,6 +8,7 @@ use vt_proto::{
     atomic_commit::{DECISION_SECONDS_MAX, DECISIONS, FORMAT, SCHEMA, Xid},
     ids::ReplicaSetName,
 };
+use vt_workflow::SECONDS_IN_STATE;
 
 use super::{Recovery, peers::Peer};
 use crate::mysqld::{
@@ -119,7 +120,7 @@ async fn end_hanging_deciders(conn: &mut AdminConn) -> Result<(), AdminError> {
     let query = format!(
         "SELECT DISTINCT processlist_id FROM performance_schema.metadata_locks JOIN performance_schema.threads ON thread_id = owner_thread_id \
          WHERE object_schema = '{SCHEMA}' AND object_name = '{DECISIONS}' AND processlist_command = 'Sleep' \
-         AND processlist_time >= {DECISION_SECONDS_MAX} AND {IS_CLIENT} AND thread_id NOT IN (SELECT thread_id \
+         AND {SECONDS_IN_STATE} >= {DECISION_SECONDS_MAX} AND {IS_CLIENT} AND thread_id NOT IN (SELECT thread_id \
          FROM performance_schema.events_transactions_current WHERE xa_state IS NOT NULL AND xid_format_id <> {FORMAT})"
     );
     for id in conn.rows::<u64>(&query).await? {

@@ -2,6 +2,7 @@
 //! DDL.
 
 use vt_agent_core::Holders;
+use vt_workflow::SECONDS_IN_STATE;
 
 use crate::mysqld::{
     IS_CLIENT,
@@ -12,19 +13,22 @@ use crate::mysqld::{
 /// detected by the locks that only DDL takes, which also covers prepared statements and procedures.
 ///
 /// The query has a time limit, because it reads every metadata lock and one client can take any number of them.
-const QUERY: &str = "SELECT /*+ MAX_EXECUTION_TIME(250) */ COUNT(IF(object_type = 'USER LEVEL LOCK' AND processlist_time < 2, 1, NULL)), \
-     MAX(IF(object_type = 'TABLE' AND lock_type IN ('SHARED_UPGRADABLE', 'SHARED_NO_WRITE', 'EXCLUSIVE') \
-     AND processlist_command <> 'Sleep', GREATEST(processlist_time, 0), NULL)) \
-     FROM performance_schema.metadata_locks JOIN performance_schema.threads ON thread_id = owner_thread_id \
-     WHERE lock_status = 'GRANTED'";
+fn query() -> String {
+    format!(
+        "SELECT /*+ MAX_EXECUTION_TIME(250) */ COUNT(IF(object_type = 'USER LEVEL LOCK' AND {SECONDS_IN_STATE} < 2, 1, NULL)), \
+         MAX(IF(object_type = 'TABLE' AND lock_type IN ('SHARED_UPGRADABLE', 'SHARED_NO_WRITE', 'EXCLUSIVE') \
+         AND processlist_command <> 'Sleep', {SECONDS_IN_STATE}, NULL)) \
+         FROM performance_schema.metadata_locks JOIN performance_schema.threads ON thread_id = owner_thread_id \
+         WHERE lock_status = 'GRANTED' AND {IS_CLIENT}"
+    )
+}
 
 /// Finds named locks and running DDL. A read-only server is skipped, because it will not be switched over.
 pub async fn look(conn: &mut AdminConn, is_read_only: bool) -> Result<Holders, AdminError> {
     if is_read_only {
         return Ok(Holders::default());
     }
-    let query = format!("{QUERY} AND {IS_CLIENT}");
-    let rows: Vec<(u64, Option<u64>)> = match conn.rows(&query).await {
+    let rows: Vec<(u64, Option<u64>)> = match conn.rows(&query()).await {
         // This runs in every observation of a primary, so a failure here must not make it appear unresponsive.
         Err(error) if !error.ends_connection() => {
             tracing::debug!(%error, "cannot read which sessions hold locks");
@@ -45,6 +49,20 @@ mod tests {
 
     use super::*;
     use crate::mysqld::{APP_USER, testing::TestTablet};
+
+    #[tokio::test]
+    async fn the_time_in_a_state_does_not_count_from_set_timestamp() {
+        let tablet = TestTablet::up("z-1").await;
+        let mut client = tablet.login(APP_USER, &tablet.passwords.app).await;
+        client.query_drop("SET timestamp = 1").await.unwrap();
+        client.query_drop("DO 0").await.unwrap();
+        let query = format!(
+            "SELECT {SECONDS_IN_STATE} < processlist_time / 1000 FROM performance_schema.threads WHERE processlist_id = {}",
+            client.id()
+        );
+        let found: Vec<bool> = tablet.admin().await.rows(&query).await.unwrap();
+        assert_eq!(found, [true]);
+    }
 
     #[tokio::test]
     async fn a_failed_lock_query_reports_no_holders_and_keeps_the_connection() {

@@ -19,6 +19,7 @@ mod way_back;
 pub use self::way_back::close_databases;
 pub use apply::events::usage::Meter;
 pub use error::Error;
+pub use frame::blockers::SECONDS_IN_STATE;
 pub use frame::process::{Peer, Process};
 pub use kinds::{check, run};
 pub use plan::{

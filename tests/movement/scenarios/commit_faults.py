@@ -68,6 +68,24 @@ def the_commit_of_a_router_that_hangs_is_rolled_back(stage: Stage) -> None:
     equal(session.column("SELECT i FROM t"), [], "the rows")
 
 
+@scenario(287)
+def set_timestamp_does_not_change_how_long_a_router_may_be_silent(stage: Stage) -> None:
+    keyspace, session = keyspace_with_table(stage)
+    hanging, healthy = half_commit(stage, keyspace, 1), half_commit(stage, keyspace, 2)
+    hanging.run("SET timestamp = 2147483647", "DO 0")
+    healthy.run("SET timestamp = 1700000000")
+
+    def only_one_is_left() -> bool:
+        healthy.run("DO 0")
+        return all(len(it) == 1 for it in prepared(stage.cluster).values())
+
+    until("both branches are prepared", lambda: not only_one_is_left())
+    until("the silent commit is rolled back", only_one_is_left, pause=1)
+    healthy.run("COMMIT")
+    until("no branch is left", lambda: not prepared(stage.cluster), pause=1)
+    equal(session.column("SELECT i FROM t"), [2], "the rows")
+
+
 def strike(cluster: Cluster, kind: str, replica_set: str) -> None:
     routers = [cluster.pid(f"agent-{it}") for it in random.sample(sorted(cluster.routers), 3)]
     match kind:
