@@ -3,7 +3,7 @@
 
 use vt_sql::{
     splice::Splices,
-    syntax::{NodeId, NodeKind, Operator, Test, Tree},
+    syntax::{Function, NodeId, NodeKind, Operator, Test, Tree},
     value::Form,
 };
 
@@ -29,6 +29,7 @@ pub fn put_workarounds(
     put_decimals(statement, all, splices);
     put_zero_dates(statement, all, splices);
     sort_after_lateral_joins(statement, splices);
+    check_times_among_dates(&ColumnResolver { statement, all })?;
     check_rollups(statement)
 }
 
@@ -218,4 +219,57 @@ fn check_rollups(statement: &Statement<'_>) -> Result<(), Refusal> {
         }
     }
     Ok(())
+}
+
+/// Refuses a UNION of a date with MIN() or MAX() of a TIME. MySQL adds the time to the current date if its plan has a
+/// temporary table, and otherwise reads the time's digits as a date.
+fn check_times_among_dates(resolver: &ColumnResolver<'_, '_>) -> Result<(), Refusal> {
+    let tree = resolver.statement.tree;
+    let argument = |node: NodeId| match tree.kind(node) {
+        NodeKind::Call {
+            function: Function::Min | Function::Max | Function::AnyValue,
+            ..
+        } => tree.children(node).nth(1),
+        _ => None,
+    };
+    let is_time = |node| {
+        argument(node)
+            .and_then(|it| resolver.stored(it))
+            .is_some_and(|it| it.1.kind == ColumnKind::Time)
+    };
+    let is_date = |node| {
+        resolver
+            .stored(argument(node).unwrap_or(node))
+            .is_some_and(|it| it.1.is_date())
+    };
+    let nodes = tree.descendants(tree.root());
+    for union in nodes.filter(|it| matches!(tree.kind(*it), NodeKind::SetOperation { .. })) {
+        let items = items_of_branches(tree, union);
+        let has_date = |place| items.iter().any(|it| it.0 == place && is_date(it.1));
+        if items.iter().any(|it| is_time(it.1) && has_date(it.0)) {
+            return construct(
+                "a UNION of a date with an aggregate of a TIME column, over several shards; write CAST(... AS DATETIME) around the aggregate",
+            );
+        }
+    }
+    Ok(())
+}
+
+/// The selected expressions of all branches of a UNION, each with its position in its select list.
+fn items_of_branches(tree: &Tree, union: NodeId) -> Vec<(usize, NodeId)> {
+    let (mut items, mut open) = (Vec::new(), vec![union]);
+    while let Some(node) = open.pop() {
+        match tree.kind(node) {
+            NodeKind::SetOperation { .. } | NodeKind::Subquery | NodeKind::Query => {
+                open.extend(tree.children(node))
+            }
+            NodeKind::Select { .. } => items.extend(
+                tree.items(node, NodeKind::SelectList)
+                    .map(|it| value_of(tree, it))
+                    .enumerate(),
+            ),
+            _ => {}
+        }
+    }
+    items
 }
