@@ -173,7 +173,7 @@ async fn run_inner<S: Servers>(
     total: &mut Changes,
 ) -> Result<(), S::Error> {
     if counting.depth == DEPTH_MAX {
-        let what = "a write whose rows the router cannot find again by their key; send a DELETE and an INSERT instead";
+        let what = "a write whose rows the router cannot find again by their key; nothing was changed, please report this statement";
         return Err(Refusal::Construct(what.to_owned()).into());
     }
     let plan = servers.prepare_inner(sql).await?;

@@ -2,11 +2,12 @@
 
 import itertools
 import json
+import re
 
 import pymysql
 
 from ..cluster import MAIN, SECOND
-from ..expect import Cases, contains, equal, expect, same_rows
+from ..expect import Cases, contains, equal, expect, fails, same_rows
 from ..stage import Stage, scenario, vschema_of
 from ..twins import LENIENT, Twins, exact_value
 
@@ -146,10 +147,22 @@ def duplicates_are_searched_by_the_value_that_mysql_would_store(stage: Stage) ->
             ("0", "'0000-00-00'", "''", ""),
         ),
         ("DATE", ("0", "'2020-02-31'", "''", converted), ("0", "0", "''", ""), ("'2020-02-02'", "'2020-2-2'", "''", "")),
-        ("ENUM('a', 'b')", ("'a'", "'1'", "DEFAULT", converted), ("'a'", "'A'", "DEFAULT", ""), ("'a'", "1", "DEFAULT", "")),
-        ("SET('a', 'b')", ("'a,b'", "'b,a'", "DEFAULT", converted), ("'a'", "'a,c'", "''", converted), ("'a,b'", "'a,b'", "DEFAULT", "")),
+        ("ENUM('a', 'b')", *((old, new, "DEFAULT", "") for old in ("'a'", "'b'") for new in ("'1'", "'A'", "'a '", "1"))),
+        ("ENUM('a', 'b') COLLATE utf8mb4_bin", ("'x'", "'A'", "''", ""), ("'x'", "7", "''", converted), ("'a'", "1.6", "''", converted)),
+        ("ENUM('a', '')", ("''", "'x'", "''", converted), ("'a'", "'A'", "DEFAULT", "")),
+        ("SET('a', 'é')", *(("3", it, "DEFAULT", "") for it in ("'é,a'", "'a,é'", "'3'", "_latin1 x'e92c61'")), ("'a'", "'a,ü'", "''", "")),
+        ("DECIMAL(4, 1) UNSIGNED", ("0", "-1", "''", ""), ("999.9", "99999", "''", ""), ("1.3", "1.25", "DEFAULT", "")),
+        ("TIME", ("0", "'10:61:00'", "''", converted), ("'838:59:59'", "'900:00:00'", "''", ""), ("0", "0", "''", "")),
+        ("YEAR", ("0", "1800", "''", converted), ("2000", "'0'", "''", ""), ("0", "0", "''", "")),
+        ("YEAR", ("2000", "'0000'", "DEFAULT", ""), ("0", "'0000'", "DEFAULT", ""), ("2020", "'2020.6'", "DEFAULT", converted)),
+        ("TIME", ("0", "''", "DEFAULT", converted)),
+        ("SET('a', 'b')", ("3", "0x622c61", "DEFAULT", "")),
+        ("ENUM('a', '?')", ("'x'", "'ü'", "''", converted), ("'?'", "'?'", "DEFAULT", "")),
+        ("BIT(2)", ("2", "1.5e0", "DEFAULT", converted)),
+        ("BIT(2)", ("3", "9", "''", ""), ("3", "'a'", "''", ""), ("2", "0b10", "''", ""), ("1", "TRUE", "DEFAULT", "")),
+        ("BIT(64)", ("~1", "x'ffffffffffffffff'", "''", ""), ("~0", "x'ffffffffffffffff'", "''", "")),
         ("BIT(8)", *((old, new, "DEFAULT", "") for old in ("0", "1", "49") for new in ("'1'", "_binary'1'", "''", "b'1'", "x'31'", "1"))),
-        ("DOUBLE(8, 2)", ("1.23", "1.234", "DEFAULT", converted), ("1.23", "'1.234'", "DEFAULT", converted), ("1.23", "1.23", "DEFAULT", "")),
+        ("DOUBLE(8, 2)", *(("1.23", it, "DEFAULT", "") for it in ("1.234", "'1.234'", "1.23", "1.236")), ("1e9", "1e9", "''", converted)),
         ("CHAR(5) COLLATE utf8mb4_general_ci", ("'a'", "'a'", "PAD_CHAR_TO_FULL_LENGTH", "")),
         ("CHAR(5) COLLATE utf8mb4_0900_ai_ci", ("'a'", "'a'", "PAD_CHAR_TO_FULL_LENGTH", "PAD_CHAR_TO_FULL_LENGTH")),
     ):
@@ -170,3 +183,85 @@ def a_row_that_moves_in_the_hour_that_repeats_gets_the_current_instant_or_stays(
         for now, repeats in ((1792888200, True), (1792891800, True), (1792895400, False)):
             refusal = table.try_write(WRITES[0], ("'2020-01-01'",), "SYSTEM", f"SET timestamp = {now}")
             equal(bool(refusal), repeats and not default, f"whether it is refused at {now} with {default!r}: {refusal}")
+
+
+@scenario(285)
+def values_that_their_text_does_not_identify_are_not_mixed_up_over_shards(stage: Stage) -> None:
+    cases = Cases()
+    for definition, hidden in (("ENUM('a', '')", "'invalid'"), ("SET('', 'a')", "3")):
+        table = KeyedTable(stage, definition, "code, id")
+        table.run(LENIENT, f"INSERT INTO t VALUES (1, '', 1, 0), (4, 'a', 2, 0), (4, {hidden}, 3, 1), (1, 'a', 4, 0)")
+        for most, query in itertools.product(
+            (0, 1),
+            (
+                "SELECT k, COUNT(*) FROM t WHERE n <= {} GROUP BY k",
+                "SELECT k, COUNT(*) FROM t WHERE n <= {} GROUP BY 1",
+                "WITH x (a, b, c, d) AS (SELECT * FROM t WHERE n <= {}) SELECT c, b + 0 FROM x ORDER BY c",
+                "SELECT DISTINCT k FROM t WHERE n <= {}",
+                "SELECT k + 0 FROM t WHERE n <= {}",
+                "SELECT code FROM t WHERE n <= {} ORDER BY k, code LIMIT 1",
+                "SELECT code, RANK() OVER (ORDER BY k) FROM t WHERE n <= {}",
+                "SELECT a.k + 0 FROM t a JOIN t b USING (n) WHERE a.n <= {}",
+            ),
+        ):
+            sql = query.format(most)
+            with cases.case(f"{sql}, for {definition}"):
+                try:
+                    same_rows(table.session.rows(sql), table.twin_session.rows(sql), "the rows")
+                except pymysql.NotSupportedError as error:
+                    expect(most == 1 and "error value" in str(error), f"unexpected refusal: {error}")
+    table = KeyedTable(stage, "ENUM('a', '')", "code, id")
+    for sql in (
+        "INSERT INTO t SELECT 4, k, code + 10, n FROM t ORDER BY code LIMIT 1",
+        "INSERT INTO t SELECT 4, a.k, a.code + 10, 0 FROM t a JOIN t b USING (code)",
+        "UPDATE t a JOIN t b USING (code) SET a.n = b.k + 5",
+        "UPDATE t a JOIN t b ON a.code = b.code + 1 SET a.k = b.k WHERE b.n < 3",
+    ):
+        with cases.case(sql):
+            equal(table.try_write(sql, ("''", "'a'"), "SYSTEM"), "", "the refusal")
+            contains(table.try_write(sql, ("'invalid'", "''"), "SYSTEM"), "error value")
+    cases.finish()
+
+
+@scenario(285)
+def an_aggregate_of_times_among_dates_needs_a_cast(stage: Stage) -> None:
+    table = KeyedTable(stage, "TIME")
+    table.run("ALTER TABLE t MODIFY n DATETIME", "SET timestamp = 1792888200")
+    table.run("INSERT INTO t VALUES (1, '12:30:00', 1, '2020-01-01'), (4, '01:00:00', 2, NULL)")
+    union = "SELECT id, n FROM t UNION (SELECT id, {} FROM t GROUP BY id)"
+    with fails("CAST(... AS DATETIME)"):
+        table.session.rows(union.format("MAX(k)"))
+    sql = union.format("CAST(MAX(k) AS DATETIME)")
+    same_rows(table.session.rows(sql), table.twin_session.rows(sql), "the rows")
+
+
+@scenario(286)
+def the_new_values_of_an_upsert_have_the_types_of_their_columns(stage: Stage) -> None:
+    cases = Cases()
+    for definition, old, new, change in (
+        ("INT", "5", "'10'", "k = GREATEST(k, {})"),
+        ("INT UNSIGNED", "5", "CONCAT(1, 0)", "k = GREATEST(k, {})"),
+        ("BIGINT", "0", "'9007199254740993'", "k = k + {}"),
+        ("JSON", "'[1]'", "'[2]'", "k = JSON_ARRAY_APPEND(k, '$', {})"),
+        ("JSON", "'[1]'", "JSON_ARRAY(1)", "n = k = {}"),
+        ("DATETIME", "'2020-01-01'", "'2020-01-01 00:00:00.2'", "n = {} > k"),
+        ("TIMESTAMP", "'2020-01-01'", "NOW()", "n = {} > k"),
+        ("DECIMAL(5, 2)", "1.25", "1.254", "n = k = {}"),
+        ("DOUBLE", "5", "'10'", "k = LEAST(k, {})"),
+        ("FLOAT", "1.1", "1.1", "n = k = {}"),
+        ("YEAR", "2020", "21", "k = GREATEST(k, {})"),
+        ("BIT(8)", "2", "'1'", "k = k | {}"),
+        ("VARCHAR(5) COLLATE utf8mb4_bin", "'a'", "'É'", "n = ({}) = 'é'"),
+        ("VARCHAR(5)", "'9'", "10", "n = {} < k"),
+        ("ENUM('a', 'b')", "'a'", "'B'", "k = IF({0} = 'b', {0}, k)"),
+        ("SET('a', 'b')", "'a'", "'b'", "k = k | {}"),
+    ):
+        table = KeyedTable(stage, definition, "code, id")
+        # An upsert that assigns the column of a lookup becomes an UPDATE.
+        for alias, value, more in (("", "VALUES(k)", ""), ("", "VALUES(k)", ", code = 2"), ("AS new", "new.k", ", code = new.code")):
+            assignment = re.sub(r"\bk\b", "t.k", change).format(value)
+            sql = f"INSERT INTO t VALUES (4, {new}, 1, 7) {alias} ON DUPLICATE KEY UPDATE {assignment}{more}"
+            with cases.case(f"{sql}, for {definition}"):
+                refusal = table.try_write(sql, (old,), "+01:00", "SET sql_mode = DEFAULT")
+                equal(bool(refusal), bool(more) and table.kind == "set", f"whether it is refused: {refusal}")
+    cases.finish()

@@ -14,3 +14,4 @@ pub mod keyspace_ids;
 pub mod locks;
 pub mod skipped_row;
 pub mod stored_value;
+pub mod upsert_update;

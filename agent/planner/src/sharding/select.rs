@@ -5,6 +5,7 @@ pub mod automatic_keys;
 pub mod columns;
 pub mod concatenate;
 pub mod dependent_columns;
+pub mod hidden_members;
 pub mod instants;
 pub mod listing;
 pub mod lists;

@@ -104,10 +104,33 @@ impl Column {
         matches!(self.kind, ColumnKind::Date | ColumnKind::DateTime)
     }
 
+    pub(crate) fn is_enum(&self) -> bool {
+        self.definition.starts_with("enum(")
+    }
+
+    /// The members of an ENUM or SET. Of MySQL's escapes, only those of quotes and backslashes are removed.
+    pub(crate) fn members(&self) -> Vec<String> {
+        let mut is_quoted = false;
+        let parts = self.definition.split(|it| {
+            is_quoted ^= it == '\'';
+            !is_quoted && "(,)".contains(it)
+        });
+        let members = parts.filter_map(|it| it.strip_prefix('\'')?.strip_suffix('\''));
+        members
+            .map(|it| it.replace("''", "'").replace(r"\\", r"\"))
+            .collect()
+    }
+
+    /// Whether the members are known exactly. `information_schema` shows `?` for four-byte characters.
+    pub(crate) fn has_known_members(&self) -> bool {
+        !self.definition.contains(['?', char::REPLACEMENT_CHARACTER])
+    }
+
     /// Whether it is an ENUM or SET with the member `''`.
     pub(crate) fn has_empty_member(&self) -> bool {
-        let places = ["('',", ",'',", ",'')", "('')"];
-        self.kind == ColumnKind::Named && places.iter().any(|it| self.definition.contains(it))
+        self.kind == ColumnKind::Named
+            && self.definition.contains("''")
+            && self.members().iter().any(String::is_empty)
     }
 
     /// Whether IGNORE or a non-strict `sql_mode` would replace NULL by a value that belongs in another shard. Vindexes

@@ -17,6 +17,7 @@ use crate::sharding::context::Statement;
 use crate::sharding::limits::KEYS_PER_STATEMENT;
 use crate::sharding::plan::query::{Item, Query};
 use crate::sharding::refusal::{Refusal, construct};
+use crate::sharding::select::hidden_members;
 use crate::sharding::sql::clauses::has_subquery;
 use crate::sharding::sql::literal::is_literal;
 use crate::sharding::table;
@@ -89,6 +90,9 @@ impl<'s, 'a> Change<'s, 'a> {
             !is_known && (is_joined || reads_again || is_needed(&column))
         });
         let asked: Vec<usize> = asked.map(|(index, _)| index).collect();
+        if !asked.is_empty() {
+            hidden_members::check(statement, all)?;
+        }
         let change = Change {
             statement,
             used,

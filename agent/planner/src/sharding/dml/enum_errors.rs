@@ -12,14 +12,11 @@ use crate::sharding::context::Statement;
 use crate::sharding::limits::{KEYS_PER_STATEMENT, ROWS_ASKED_MAX};
 use crate::sharding::plan::query::{Item, Query};
 use crate::sharding::refusal::{Refusal, construct};
+use crate::sharding::select::hidden_members;
 use crate::sharding::sql::clauses::add_condition;
 use crate::sharding::table::{RoutedTable, identity};
 
-fn is_enum(column: &Column) -> bool {
-    column.definition.starts_with("enum(")
-}
-
-fn is_empty(literal: &[u8]) -> bool {
+pub fn is_empty(literal: &[u8]) -> bool {
     literal == string("utf8mb4", b"").as_bytes()
 }
 
@@ -29,7 +26,7 @@ pub fn check_copy<'v>(
     mut values: impl Iterator<Item = &'v [u8]>,
     has_error: impl FnOnce() -> Result<bool, Refusal>,
 ) -> Result<(), Refusal> {
-    if is_enum(column) && values.any(is_empty) && (!column.has_empty_member() || has_error()?) {
+    if column.is_enum() && values.any(is_empty) && (!column.has_empty_member() || has_error()?) {
         return construct(format!(
             "copying rows between shards when their ENUM column {} holds the error value ''; correct those rows first",
             column.name
@@ -53,16 +50,20 @@ pub fn is_in_rows(
     )
 }
 
-/// Whether the query of an INSERT .. SELECT has the error value at this place. False if it cannot be asked that.
+/// Whether the query of an INSERT .. SELECT has the error value at this place. If it is too complex to be asked that,
+/// whether the rows that it reads have one.
 pub fn is_in_query(insert: &Insert<'_, '_>, place: usize, locks: &[u8]) -> Result<bool, Refusal> {
     let (statement, tree) = (insert.statement, insert.statement.tree);
     let source = SourceQuery::of(insert).filter(|it| {
         matches!(tree.kind(it.block.node), NodeKind::Select { .. }) && it.is_divisible()
     });
     let from = source.and_then(|it| it.selected(place));
-    let Some((source, from)) = source.zip(from.filter(|it| is_enum(it.column))) else {
-        return Ok(false);
+    let Some((source, from)) = source.zip(from) else {
+        return Ok(hidden_members::find(statement, insert.all, Column::is_enum)?.is_some());
     };
+    if !from.column.is_enum() {
+        return Ok(false);
+    }
     let (alias, name) = (
         identity::alias(statement, from.table),
         quoted(from.column.name.as_bytes()),
@@ -107,7 +108,7 @@ pub fn check_keys(
         let Some(column) = column.filter(|it| it.has_empty_member() && !rows.is_empty()) else {
             continue;
         };
-        if !is_enum(column) {
+        if !column.is_enum() {
             // Any value of a SET may have that member without showing it.
             return refuse();
         }

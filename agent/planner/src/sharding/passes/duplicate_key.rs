@@ -7,10 +7,7 @@ use std::collections::BTreeMap;
 use vt_sql::{
     IgnoreCase, Span,
     splice::{Splices, qualified, quoted},
-    syntax::{
-        Function, NodeId, NodeKind,
-        names::{Owner, Source},
-    },
+    syntax::{NodeId, NodeKind},
 };
 use vt_vschema::{TableVindex, vindex::Destination};
 
@@ -19,6 +16,7 @@ use crate::sharding::catalog::sequence::NewIds;
 use crate::sharding::dml::insert::Insert;
 use crate::sharding::dml::insert_rows::{Duplicates, InsertRows};
 use crate::sharding::dml::skipped_row::{self, Duplicate};
+use crate::sharding::dml::upsert_update::UpsertUpdate;
 use crate::sharding::dml::{
     computed_values, enum_errors, explicit_ids, keyspace_ids, stored_value,
 };
@@ -174,15 +172,20 @@ fn update_conflict(
         ));
     }
     let has_triggers = table::details(insert.statement, insert.table)?.has_triggers;
-    if has_triggers
+    let update = UpsertUpdate::of(insert, changes);
+    if (has_triggers || update.depends_on_types())
         && conflicts.is_by_own_key
         && !sets_any(insert, changes, insert.vschema.vindexes.iter())
         && let [shard] = conflicts.shards[0][..]
     {
-        // The new row meets the locked one in that row's shard, where MySQL fires each trigger as often as it should.
+        // The new row meets the locked one in that row's shard, where MySQL converts its values and fires each trigger once.
         return planned(Route::Steps(insert.whole(shard)?.into_steps()?));
     }
-    let text = update(insert, given, changes, &conflicts.condition(insert))?;
+    let computed = given.computed(insert.statement, |name| update.needs_literal(name));
+    if !computed.is_empty() {
+        return rewritten(computed_values::with_literals(insert, given, &computed)?);
+    }
+    let text = update.sql(given, &conflicts.condition(insert))?;
     let mut step = WriteStep::new(StepKind::Statement(text), true);
     step.twice = true;
     let trial = trial(insert, conflicts, changes, has_triggers)?;
@@ -408,78 +411,4 @@ fn sets_any<'v>(
         Some(name.name_of(statement.sql))
     });
     assigned.any(|name| columns.iter().any(|it| it.eq_ignore_case(&name)))
-}
-
-/// Rewrites ON DUPLICATE KEY UPDATE as an UPDATE of the conflicting row.
-fn update(
-    insert: &Insert<'_, '_>,
-    given: &InsertRows<'_>,
-    changes: NodeId,
-    condition: &[u8],
-) -> Result<Vec<u8>, Refusal> {
-    let statement = insert.statement;
-    let tree = statement.tree;
-    let root = tree.root();
-    let row = tree.child(root, |it| it == NodeKind::RowAlias);
-    if row.is_some_and(|it| tree.children(it).count() > 1) {
-        return construct(
-            "ON DUPLICATE KEY UPDATE with column aliases, as in AS new (a, b); write AS new, and refer to new.column",
-        );
-    }
-    let details = table::details(statement, insert.table)?;
-    let value = |name: NodeId| {
-        let name = tree.span(name).name_of(statement.sql);
-        (!details.is_set_by_trigger(&String::from_utf8_lossy(&name))).then_some(())?;
-        let mut names = given.names.iter();
-        let place = names.position(|it| it.eq_ignore_case(&name))?;
-        let value = given.rows[0].values.get(place)?;
-        let is_default = tree.kind(*value) == NodeKind::Default;
-        (!is_default).then(|| [b"(", statement.text(*value), b")"].concat())
-    };
-    let mut splices = Splices::default();
-    for node in tree.descendants(changes) {
-        let name = match tree.kind(node) {
-            NodeKind::Call {
-                function: Function::Values,
-                ..
-            } => {
-                let column = tree.children(node).nth(1);
-                column.and_then(|it| tree.children(it).last())
-            }
-            NodeKind::Column => {
-                let owner = statement.names.column(node).map(|it| it.owner);
-                let is_new = matches!(owner, Some(Owner::Table(table))
-                    if statement.names.table(table).source == Source::NewRow);
-                if !is_new {
-                    continue;
-                }
-                tree.children(node).last()
-            }
-            _ => continue,
-        };
-        let Some(value) = name.and_then(value) else {
-            return construct(format!(
-                "{} in ON DUPLICATE KEY UPDATE, when the new row has no explicit value for that column, or a trigger sets it; write the value in its place",
-                String::from_utf8_lossy(statement.text(node))
-            ));
-        };
-        splices.replace(tree.span(node), value);
-    }
-    let bounds = tree.span_of_children(changes).unwrap_or(tree.span(changes));
-    splices.replace(Span::new(0, bounds.start), "");
-    splices.replace(Span::new(bounds.end, statement.sql.len()), "");
-    let table = qualified(insert.table.keyspace.name, &insert.table.name);
-    let alias = quoted(&insert.table.name);
-    let changes = splices.apply(statement.sql).bytes;
-    let text = [
-        b"UPDATE ",
-        &table[..],
-        b" AS ",
-        &alias,
-        b" SET ",
-        &changes,
-        b" WHERE ",
-        condition,
-    ];
-    Ok(text.concat())
 }

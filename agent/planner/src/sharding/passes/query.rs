@@ -7,7 +7,7 @@ use crate::sharding::context::Statement;
 use crate::sharding::plan::Route;
 use crate::sharding::refusal::construct;
 use crate::sharding::select::target::Target;
-use crate::sharding::select::{automatic_keys, lists, reduce};
+use crate::sharding::select::{automatic_keys, hidden_members, lists, reduce};
 use crate::sharding::table::RoutedTable;
 
 /// Refuses GET_LOCK() and its relatives in a query over several replica sets: a named lock only works on one server.
@@ -66,6 +66,9 @@ pub fn reduce<'a>(statement: &Statement<'a>, all: &mut [RoutedTable<'a>]) -> Pas
 
 /// The last pass for a query: one server computes the result.
 pub fn target<'a>(statement: &Statement<'a>, all: &mut [RoutedTable<'a>]) -> PassResult {
+    if reduce::is_spread(all) {
+        hidden_members::check(statement, all)?;
+    }
     let part = Target::of(all).part(statement, all, None)?;
     planned(lists::with_hints(statement, all, Route::One(part)))
 }

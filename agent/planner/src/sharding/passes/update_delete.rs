@@ -16,6 +16,7 @@ use crate::sharding::dml::by_key::{Change, assigned, is_joined};
 use crate::sharding::dml::column_values::keeps_value;
 use crate::sharding::dml::in_place::InPlace;
 use crate::sharding::refusal::Refusal;
+use crate::sharding::select::hidden_members;
 use crate::sharding::sql::literal::Key;
 use crate::sharding::table::{RoutedTable, changed, facts};
 
@@ -42,6 +43,7 @@ pub fn local(statement: &Statement<'_>, all: &[RoutedTable<'_>]) -> PassResult {
 
 /// Plans an UPDATE or DELETE whose servers read other shards, as unions or as fetched rows.
 pub fn with_unions(statement: &Statement<'_>, all: &[RoutedTable<'_>]) -> PassResult {
+    hidden_members::check(statement, all)?;
     InPlace::of(statement, all).map_or(Ok(Unchanged), |it| planned(it.route(statement)?))
 }
 

@@ -65,8 +65,8 @@ fn lost_type(statement: &Statement<'_>, column: &Column) -> Option<String> {
     if column.kind == ColumnKind::Named {
         // `information_schema` shows four-byte characters in members as `?`. Such a column stays text if it is only
         // returned.
-        let may_be_damaged = definition.contains(['?', char::REPLACEMENT_CHARACTER]);
-        let stays_text = may_be_damaged && usage(statement, &column.name) == Usage::Listed;
+        let stays_text =
+            !column.has_known_members() && usage(statement, &column.name) == Usage::Listed;
         return (!stays_text).then(|| collated(definition, column));
     }
     match &definition[..] {

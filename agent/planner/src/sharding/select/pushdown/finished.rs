@@ -12,7 +12,6 @@ use vt_sql::{
 };
 
 use super::shape::Form;
-use super::types::has_known_members;
 use super::{Partial, Pushdown, count, is_group_by, name_of, order_and_limit};
 use crate::sharding::catalog::column::{Column, ColumnKind};
 use crate::sharding::route::derived::{TableColumn, select_of, star_columns};
@@ -229,7 +228,7 @@ impl Pushdown<'_, '_> {
     }
 
     fn add_column(&self, column: Option<Column>) -> Option<usize> {
-        if !column.as_ref().is_none_or(has_known_members) {
+        if !column.as_ref().is_none_or(Column::has_known_members) {
             return None;
         }
         let mut partials = self.partials.borrow_mut();

@@ -7,7 +7,6 @@ use vt_sql::{
 };
 
 use super::shape::Form;
-use super::types::has_known_members;
 use super::{Pushdown, count, is_group_by, name_of};
 use crate::sharding::catalog::column::{Column, ColumnKind};
 use crate::sharding::route::derived::{TableColumn, star_columns};
@@ -138,7 +137,7 @@ impl Pushdown<'_, '_> {
     /// A column that the shards send for each joined row.
     fn of_each_row(&self, node: NodeId, text: Vec<u8>, source: &TableColumn) -> Option<Vec<u8>> {
         let stored = source.stored(self.statement, self.all);
-        let is_exact = stored.is_none_or(has_known_members) && self.is_materialized(source);
+        let is_exact = stored.is_none_or(Column::has_known_members) && self.is_materialized(source);
         is_exact.then(|| name_of(self.partial(node, text, stored.cloned())))
     }
 

@@ -107,13 +107,6 @@ impl<'a> Pushdown<'_, 'a> {
     }
 }
 
-/// Whether an ENUM's members are known exactly. `information_schema` shows `?` for some characters, which loses them.
-pub fn has_known_members(column: &Column) -> bool {
-    !column
-        .definition
-        .contains(['?', char::REPLACEMENT_CHARACTER])
-}
-
 /// In a union, MySQL 9 stores the result of YEAR() as type YEAR, which turns years before 1901 and after 2155 into 0.
 pub fn keep_years(statement: &Statement<'_>, splices: &mut Splices) {
     let tree = statement.tree;
