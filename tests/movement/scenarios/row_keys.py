@@ -252,6 +252,14 @@ def the_new_values_of_an_upsert_have_the_types_of_their_columns(stage: Stage) ->
         ("YEAR", "2020", "21", "k = GREATEST(k, {})"),
         ("BIT(8)", "2", "'1'", "k = k | {}"),
         ("VARCHAR(5) COLLATE utf8mb4_bin", "'a'", "'É'", "n = ({}) = 'é'"),
+        ("VARCHAR(5) COLLATE utf8mb4_bin", "'old'", "'N/A'", "k = COALESCE(NULLIF({}, 'n/a'), k)"),
+        ("CHAR(5) COLLATE utf8mb4_bin", "'old'", "'N/A'", "n = CASE {} WHEN 'n/a' THEN 1 ELSE 2 END"),
+        ("VARCHAR(5) CHARSET latin1", "'a'", "'É'", "n = LENGTH({})"),
+        ("VARCHAR(5) CHARSET latin1", "'a'", "'É'", "n = {} = _latin1 x'e9' COLLATE latin1_bin"),
+        ("TEXT CHARSET utf16", "'a'", "12", "n = LENGTH({})"),
+        ("ENUM('a', 'A') COLLATE utf8mb4_bin", "'a'", "'A'", "n = STRCMP({}, 'a')"),
+        ("INT(4) ZEROFILL", "1", "7", "n = LENGTH({})"),
+        ("VARBINARY(3)", "'a'", "'b'", "n = CRC32(JSON_ARRAY({}))"),
         ("VARCHAR(5)", "'9'", "10", "n = {} < k"),
         ("ENUM('a', 'b')", "'a'", "'B'", "k = IF({0} = 'b', {0}, k)"),
         ("SET('a', 'b')", "'a'", "'b'", "k = k | {}"),
@@ -263,5 +271,6 @@ def the_new_values_of_an_upsert_have_the_types_of_their_columns(stage: Stage) ->
             sql = f"INSERT INTO t VALUES (4, {new}, 1, 7) {alias} ON DUPLICATE KEY UPDATE {assignment}{more}"
             with cases.case(f"{sql}, for {definition}"):
                 refusal = table.try_write(sql, (old,), "+01:00", "SET sql_mode = DEFAULT")
-                equal(bool(refusal), bool(more) and table.kind == "set", f"whether it is refused: {refusal}")
+                is_inexact = table.kind in ("set", "varbinary") or "ZEROFILL" in definition
+                equal(bool(refusal), bool(more) and is_inexact, f"whether it is refused: {refusal}")
     cases.finish()

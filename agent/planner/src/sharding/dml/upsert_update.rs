@@ -159,9 +159,24 @@ impl<'i, 's, 'a> UpsertUpdate<'i, 's, 'a> {
             parent,
             NodeKind::Call { .. } | NodeKind::Case | NodeKind::Is { .. }
         );
-        let is_stored =
-            |it| tree.kind(it) == NodeKind::Column && column_of_new_row(statement, it).is_none();
+        let is_json_argument = statement
+            .text(reference.parent)
+            .get(..5)
+            .is_some_and(|it| it.eq_ignore_ascii_case(b"JSON_"));
+        let refuse = |kind: &str| {
+            construct(format!(
+                "computing with the new value of the {kind} column {} in an ON DUPLICATE KEY UPDATE that involves a vindex; write the value in its place",
+                column.name
+            ))
+        };
         Ok(match column.kind {
+            // No expression has a number's leading zeros, or the binary type that JSON records with the bytes.
+            _ if is_argument && column.definition.ends_with("zerofill") => {
+                return refuse("ZEROFILL");
+            }
+            ColumnKind::Binary | ColumnKind::FixedBinary(_) if is_argument && is_json_argument => {
+                return refuse("binary");
+            }
             ColumnKind::Integer { min: 0, .. } => cast(&stored()?, "UNSIGNED"),
             ColumnKind::Double => cast(&stored()?, "DOUBLE"),
             ColumnKind::Float if column.size(0).is_none() => cast(literal, "FLOAT"),
@@ -169,25 +184,16 @@ impl<'i, 's, 'a> UpsertUpdate<'i, 's, 'a> {
             ColumnKind::Geometry | ColumnKind::Vector => literal.to_vec(),
             // No expression is both a string and a member's number.
             ColumnKind::Named if !is_argument && !self.is_compared_as_text(reference) => {
-                return construct(format!(
-                    "computing with the new value of the ENUM or SET column {} in an ON DUPLICATE KEY UPDATE that involves a vindex; write the value in its place",
-                    column.name
-                ));
+                return refuse("ENUM or SET");
             }
-            // Beside a stored column, a literal takes that column's collation.
-            ColumnKind::Text | ColumnKind::FixedText
-                if !is_argument && !tree.children(reference.parent).any(is_stored) =>
-            {
-                let (collation, charset) = (
-                    &column.collation,
-                    column.collation.split('_').next().unwrap_or_default(),
-                );
-                [
-                    b"CONVERT(",
-                    &stored()?[..],
-                    format!(" USING {charset}) COLLATE {collation}").as_bytes(),
+            // Beside its column, a literal takes that column's character set, collation and coercibility.
+            ColumnKind::Text | ColumnKind::FixedText | ColumnKind::Named => {
+                let own = [
+                    quoted(&self.insert.table.name),
+                    quoted(column.name.as_bytes()),
                 ]
-                .concat()
+                .join(&b'.');
+                [b"COALESCE(", &stored()?[..], b", ", &own, b")"].concat()
             }
             _ => stored()?,
         })
