@@ -10,6 +10,7 @@ mod programs;
 pub mod rounds;
 pub mod session;
 pub mod state;
+pub mod stopwords;
 pub mod throttle;
 pub mod ties;
 pub mod verifier;

@@ -266,7 +266,10 @@ impl OnlineAlter<'_, '_> {
     async fn alter_settings(&mut self) -> Result<Option<AlterSettings>, Failure> {
         let mut settings = AlterSettings::default();
         let items = AlterSettings::NAMES
-            .map(|it| format!("CAST(NULLIF(@@{it}, {}) AS BINARY)", settings.value(it)));
+            .map(|it| (it, settings.value(it)))
+            .map(|(it, usual)| {
+                format!("IF(@@{it} <=> {usual}, NULL, CAST(IFNULL(@@{it}, 'NULL') AS BINARY))")
+            });
         let has_own_clock = "NULLIF(ABS(TIMESTAMPDIFF(MINUTE, NOW(), SYSDATE())), 0)";
         let sql = format!("SELECT {}, {has_own_clock} LIMIT 1", items.join(", "));
         let row = self.own_row(sql.into_bytes()).await?.unwrap_or_default();

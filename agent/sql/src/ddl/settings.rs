@@ -18,7 +18,10 @@ fn is_plain(value: &str) -> bool {
 }
 
 impl AlterSettings {
-    pub const NAMES: [&'static str; 10] = [
+    /// InnoDB stores these with a table whenever it builds one of its FULLTEXT indexes.
+    pub const STOPWORDS: [&'static str; 2] =
+        ["innodb_ft_enable_stopword", "innodb_ft_user_stopword_table"];
+    pub const NAMES: [&'static str; 15] = [
         "time_zone",
         "sql_mode",
         "character_set_connection",
@@ -29,6 +32,11 @@ impl AlterSettings {
         "foreign_key_checks",
         "innodb_strict_mode",
         "lc_time_names",
+        "auto_increment_increment",
+        "auto_increment_offset",
+        "block_encryption_mode",
+        Self::STOPWORDS[0],
+        Self::STOPWORDS[1],
     ];
 
     /// Sets a variable. `None` if the name is not in [`Self::NAMES`], or the value would need escaping.
@@ -54,6 +62,7 @@ impl AlterSettings {
     pub fn value(&self, name: &str) -> String {
         match self.get(name) {
             Some(number) if number.parse::<u64>().is_ok() => number.to_owned(),
+            Some(text) if text.eq_ignore_ascii_case("NULL") => "NULL".to_owned(),
             Some(text) => format!("'{text}'"),
             None if name == "character_set_connection" => "'utf8mb4'".to_owned(),
             None => format!("@@GLOBAL.{name}"),
@@ -207,6 +216,12 @@ mod tests {
             (
                 "SET sql_mode = CONCAT(@@sql_mode, ',ANSI')",
                 Err("sql_mode"),
+            ),
+            (
+                "SET innodb_ft_enable_stopword = OFF, innodb_ft_user_stopword_table = null",
+                Ok(
+                    "SET innodb_ft_enable_stopword = 'OFF', innodb_ft_user_stopword_table = NULL; X",
+                ),
             ),
             ("SET time_zone = '+09' ':00'", Err("time_zone")),
             ("SET timestamp = 7", Err("timestamp")),

@@ -302,8 +302,8 @@ impl Session {
             .await
     }
 
-    /// An empty table like `source`, with its constraints under their own names. Foreign keys refer to the tables of the
-    /// new table's schema.
+    /// An empty table like `source`, with its stopwords, and its constraints under their own names. Foreign keys refer to
+    /// the tables of the new table's schema.
     pub async fn create_like(
         &mut self,
         id: u64,
@@ -312,6 +312,23 @@ impl Session {
         constraints: &[String],
     ) -> Result<()> {
         self.check_time_defaults(source).await?;
+        let has_own_stopwords = self.use_stopwords_of(source).await?;
+        let created = self
+            .create_with_constraints(id, target, source, constraints)
+            .await;
+        if has_own_stopwords {
+            self.use_stopwords_of_server().await?;
+        }
+        created
+    }
+
+    async fn create_with_constraints(
+        &mut self,
+        id: u64,
+        target: &Name,
+        source: &Name,
+        constraints: &[String],
+    ) -> Result<()> {
         // Use LIKE, because SHOW CREATE TABLE would lose four-byte characters in defaults and ENUM members.
         self.ddl(id, &format!("CREATE TABLE {target} LIKE {source}"))
             .await?;

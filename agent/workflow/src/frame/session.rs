@@ -99,9 +99,13 @@ impl Session {
     /// `explicit_defaults_for_timestamp` cannot be set in a transaction.
     pub async fn rows_with(&mut self, settings: &AlterSettings, sql: &str) -> Result<Vec<Row>> {
         self.run("COMMIT").await?;
-        let names = AlterSettings::NAMES;
+        let mut names = AlterSettings::NAMES.to_vec();
+        // The server's own stopword table need not exist, and then a session cannot be set to it.
+        names.retain(|it| settings.get(it).is_some() || !AlterSettings::STOPWORDS.contains(it));
         let wanted = joined(
-            names.map(|it| format!("@{it} = @@{it}, {it} = {}", settings.value(it))),
+            names
+                .iter()
+                .map(|it| format!("@{it} = @@{it}, {it} = {}", settings.value(it))),
             ", ",
         );
         self.run(&format!(
@@ -110,7 +114,7 @@ impl Session {
         .await?;
         let outcome = self.rows(sql).await;
         self.run("COMMIT").await?;
-        let own = joined(names.map(|it| format!("{it} = @{it}")), ", ");
+        let own = joined(names.iter().map(|it| format!("{it} = @{it}")), ", ");
         self.run(&format!("SET {own}, collation_connection = @collation"))
             .await?;
         outcome

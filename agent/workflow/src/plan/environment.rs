@@ -57,6 +57,9 @@ impl Flow {
             "default_week_format",
             "div_precision_increment",
             "lc_time_names",
+            "auto_increment_increment",
+            "auto_increment_offset",
+            "block_encryption_mode",
         ];
         let others = others.map(|it| format!("{it} = {}", environment.settings.value(it)));
         format!(

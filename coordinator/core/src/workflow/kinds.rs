@@ -106,6 +106,7 @@ pub fn judge(state: &State, health: &Health, new: &Workflow, both: [Checked; 2])
         checked
             .problems
             .extend(problems.into_iter().filter(|_| !copies_programs));
+        checked.problems.append(&mut checked.row_copy_problems);
         let problem = lacks_room(state, health, &moved.to, checked.bytes);
         checked.problems.extend(problem);
     }

@@ -11,6 +11,7 @@ use super::{
 };
 use crate::error::Result;
 use crate::frame::session::Session;
+use crate::plan::table::{Name, list};
 
 pub async fn check(
     server: &Server,
@@ -37,7 +38,35 @@ pub async fn check(
         checked
             .problems
             .extend(name_problems(&mut session, &job).await?);
+        checked.row_copy_problems = stopword_problems(&mut session, &job).await?;
     }
     kind.check(&mut session, &job, &all, &mut checked).await?;
     Ok(checked)
+}
+
+/// A move creates its tables from their definitions, with the other server's stopwords.
+async fn stopword_problems(session: &mut Session, job: &Job) -> Result<Vec<String>> {
+    let sql = format!(
+        "SELECT DISTINCT table_schema, table_name FROM information_schema.statistics \
+         WHERE table_schema IN ({}) AND index_type = 'FULLTEXT'",
+        list(&job.schemas)
+    );
+    let mut problems = Vec::new();
+    for [schema, table] in session.texts(&sql).await? {
+        let is_moved = job.tables().is_none_or(|it| it.contains(&table));
+        if is_moved
+            && session
+                .own_stopwords(&Name::new(&schema, &table))
+                .await?
+                .is_some()
+        {
+            problems.push(format!(
+                "the FULLTEXT index of table {table} does not have the server's stopwords, and a copy would lose them: \
+                 give all tablets those stopwords in their configuration, or move by a clone"
+            ));
+        }
+    }
+    problems.sort();
+    problems.dedup();
+    Ok(problems)
 }
