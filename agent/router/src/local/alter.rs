@@ -22,14 +22,13 @@ use crate::error::RouterError;
 use crate::execute::{Executor, Reply, run_yielding};
 use crate::state::{Database, State, variables::DdlStrategy};
 
-/// Variables that change the values of expressions, and that the binary log leaves out.
-const UNREPLICATED: [&str; 2] = ["div_precision_increment", "default_week_format"];
-
 fn divergences(state: &State, sql: &[u8]) -> Vec<Divergence> {
     let mut found = Divergence::find(&decode(sql, &state.charset()), &state.common.lex);
-    let is_unusual = UNREPLICATED
-        .iter()
-        .any(|it| state.common.settings.contains_key(it.as_bytes()));
+    let is_unusual = state
+        .common
+        .settings
+        .keys()
+        .any(|it| Divergence::is_unreplicated(it));
     found.retain(|it| is_unusual || !it.is_remote());
     found
 }
@@ -67,9 +66,7 @@ pub fn watches_alter(worker: &Worker, state: &State, sql: &[u8]) -> bool {
 pub fn watches_one_of(worker: &Worker, state: &State, sql: &[u8]) -> bool {
     statements_with_text(sql, &state.common.lex).any(|(it, text)| {
         match (&it.kind, source(&it, sql, &state.common.lex)) {
-            (Kind::Set(all), _) => all
-                .iter()
-                .any(|it| UNREPLICATED.iter().any(|name| name.as_bytes() == it.name)),
+            (Kind::Set(all), _) => all.iter().any(|it| Divergence::is_unreplicated(&it.name)),
             (Kind::Delete, _) => watches_delete(state, text),
             (Kind::Ddl, _) => watches_alter(worker, state, text),
             (Kind::Prepare { .. } | Kind::Execute { .. } | Kind::Deallocate { .. }, _)

@@ -15,7 +15,7 @@ pub const CLOCK: &[u8] = b"timestamp";
 
 /// The variables that the server is asked to track, sorted. `*` would also report every statement's id. A session that
 /// sets any other variable is pinned to its connection.
-const TRACKED: [&str; 90] = [
+const TRACKED: [&str; 92] = [
     "auto_increment_increment",
     "auto_increment_offset",
     "autocommit",
@@ -41,6 +41,8 @@ const TRACKED: [&str; 90] = [
     "foreign_key_checks",
     "group_concat_max_len",
     "information_schema_stats_expiry",
+    "innodb_ft_enable_stopword",
+    "innodb_ft_user_stopword_table",
     "innodb_lock_wait_timeout",
     "innodb_strict_mode",
     "interactive_timeout",
@@ -211,8 +213,12 @@ pub fn default_assignments(present: &Settings, wanted: &Settings, handshake: u8)
 }
 
 fn put_value(out: &mut Vec<u8>, name: &[u8], value: &[u8]) {
-    // MySQL's session tracker reports NULL, which only `character_set_results` can be, as an empty value.
-    if name == b"character_set_results" && value.is_empty() {
+    // MySQL's session tracker reports NULL, which only these can be, as an empty value.
+    if matches!(
+        name,
+        b"character_set_results" | b"innodb_ft_user_stopword_table"
+    ) && value.is_empty()
+    {
         out.extend_from_slice(b"NULL");
     } else if is_number(value) {
         out.extend_from_slice(value);

@@ -1,9 +1,10 @@
 //! Finds an ALTER TABLE that would give replicas other values than the primary. MySQL replicates its text, and each
 //! server computes the rows by itself. MySQL refuses some such statements itself, such as `ADD c ... DEFAULT (UUID())`.
-//! It also finds a rename that would crash the servers.
+//! It also finds DDL that would give their FULLTEXT indexes other stopwords, and a rename that would crash the servers.
 
 use super::clause::Action;
 use super::file_names::{interim_name, may_overrun_key_name};
+use super::settings::AlterSettings;
 use super::statement::{DdlStatement, ObjectKind, Operation};
 use super::words::{ObjectName, Words};
 use crate::LexOptions;
@@ -34,7 +35,17 @@ pub struct Divergence {
     referenced: Option<String>,
     /// The statement renames the table, which must have a foreign key with a generated name. It need not have rows.
     is_rename: bool,
+    /// The statement may build a FULLTEXT index. The table then need not have rows.
+    fulltext: Option<Fulltext>,
     reason: String,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Fulltext {
+    /// The statement defines one.
+    Defined,
+    /// The table must have one.
+    Existing,
 }
 
 /// The condition on a row of `information_schema.columns` under which a clause may rebuild the table in place, or add
@@ -71,6 +82,23 @@ fn rebuild_condition(action: &Action, words: Words<'_>) -> Option<String> {
 }
 
 impl Divergence {
+    /// The session variables that change the values of expressions and are not in the binary log, each with the text by
+    /// which MySQL shows such an expression.
+    pub const EXPRESSION_SETTINGS: [(&'static str, &'static str); 3] = [
+        ("div_precision_increment", "/"),
+        ("default_week_format", "week("),
+        ("block_encryption_mode", "aes_"),
+    ];
+    pub const STOPWORD_ADVICE: &'static str = "Replicas build a FULLTEXT index with the stopwords of their configuration. \
+        Set innodb_ft_enable_stopword or innodb_ft_server_stopword_table there, on all tablets";
+
+    /// Whether a session that has set this variable needs the checks of [`Self::is_remote`].
+    pub fn is_unreplicated(variable: &[u8]) -> bool {
+        let names = Self::EXPRESSION_SETTINGS.map(|it| it.0);
+        let mut all = names.iter().chain(&AlterSettings::STOPWORDS);
+        all.any(|it| it.as_bytes() == variable)
+    }
+
     /// Finds the ways in which one statement could make servers differ. `sql` comes from [`super::decode`].
     pub fn find(sql: &str, options: &LexOptions) -> Vec<Self> {
         let (sql, options) = (sql.as_bytes(), options.for_utf8());
@@ -104,8 +132,35 @@ impl Divergence {
             }
         }
         found.retain(|it| !it.is_deferred || it.session.is_none() && it.definition.is_none());
-        found.extend(Self::of_table_names(&DdlStatement::of_tokens(sql, items)));
+        let statement = DdlStatement::of_tokens(sql, items);
+        found.extend(Self::of_table_names(&statement));
+        found.extend(Self::of_stopwords(&statement));
         found
+    }
+
+    fn of_stopwords(statement: &DdlStatement<'_>) -> Option<Self> {
+        let (own, like) = (statement.names.first(), statement.like.as_ref());
+        let is_defined = statement.words().find("FULLTEXT").is_some();
+        let name = match (statement.operation, statement.object) {
+            (Operation::Create, ObjectKind::Index) if is_defined => statement.on.as_ref(),
+            (Operation::Create, ObjectKind::Table) if is_defined => own,
+            (Operation::Create, ObjectKind::Table) => like,
+            (Operation::Alter | Operation::Truncate, ObjectKind::Table) => own,
+            _ => None,
+        };
+        let (schema, table) = name?.texts();
+        let differs = AlterSettings::STOPWORDS.map(|it| format!("NOT (@@{it} <=> @@GLOBAL.{it})"));
+        Some(Self {
+            schema,
+            table,
+            session: Some(differs.join(" OR ")),
+            fulltext: Some(if is_defined {
+                Fulltext::Defined
+            } else {
+                Fulltext::Existing
+            }),
+            ..Self::default()
+        })
     }
 
     fn of_table_names(statement: &DdlStatement<'_>) -> Vec<Self> {
@@ -228,6 +283,7 @@ impl Divergence {
         let each = words.positions().filter_map(|at| match words.symbol(at) {
             b'/' => Some(setting("div_precision_increment")),
             _ if words.is(at, "WEEK") => Some(setting("default_week_format")),
+            _ if calls(at, "AES_ENCRYPT AES_DECRYPT") => Some(setting("block_encryption_mode")),
             _ if calls(at, "PS_CURRENT_THREAD_ID PS_THREAD_ID") => Some(Self {
                 reason: "each server has its own thread ids. Add the column first, and set its default afterwards".to_owned(),
                 ..self.clone()
@@ -235,20 +291,16 @@ impl Divergence {
             _ => None,
         });
         // A rebuild also recomputes the table's existing generated columns.
-        let existing = [
-            ("div_precision_increment", "/"),
-            ("default_week_format", "week("),
-        ]
-        .map(|(name, text)| Self {
+        let existing = Self::EXPRESSION_SETTINGS.map(|(name, text)| Self {
             definition: Some(format!("SUM(LOCATE('{text}', generation_expression)) > 0")),
             ..setting(name)
         });
         each.chain(existing).collect()
     }
 
-    /// Whether this divergence is found for every ALTER TABLE, and applies only with unusual session settings.
+    /// Whether this divergence is found for ordinary DDL, and applies only with unusual session settings.
     pub fn is_remote(&self) -> bool {
-        self.session.is_some() && self.definition.is_some()
+        self.session.is_some() && self.definition.is_some() || self.fulltext.is_some()
     }
 
     pub fn breaks_foreign_key(&self) -> bool {
@@ -265,7 +317,7 @@ impl Divergence {
 
     /// The queries that check the table in this schema. An error in [`Self::MISSING`] counts as no row.
     pub fn table_queries(&self, schema: &str) -> Vec<String> {
-        if self.is_deferred {
+        if self.is_deferred || self.fulltext == Some(Fulltext::Defined) {
             return Vec::new();
         }
         let text = |name: &str| string("utf8mb4", name.as_bytes());
@@ -274,6 +326,10 @@ impl Divergence {
             format!("SELECT COUNT(*) FROM information_schema.columns WHERE table_schema = {schema_text} AND table_name = {table_text} HAVING {condition} LIMIT 1")
         });
         let last = match &self.referenced {
+            _ if self.fulltext.is_some() => format!(
+                "SELECT 1 FROM information_schema.statistics WHERE table_schema = {schema_text} \
+                 AND table_name = {table_text} AND index_type = 'FULLTEXT' LIMIT 1"
+            ),
             _ if self.is_rename => format!(
                 "SELECT 1 FROM information_schema.referential_constraints WHERE constraint_schema = {schema_text} \
                  AND table_name = {table_text} AND INSTR(LOWER(constraint_name), '_ibfk_') LIMIT 1"
@@ -298,6 +354,13 @@ impl Divergence {
     pub const MISSING: [u16; 3] = [1049, 1054, 1146];
 
     pub fn refusal(&self) -> String {
+        if self.fulltext.is_some() {
+            return format!(
+                "this session has its own stopwords, so searches in table {} would find other rows after a failover. {}",
+                self.table,
+                Self::STOPWORD_ADVICE
+            );
+        }
         if self.is_rename {
             return format!(
                 "this rename of table {} can crash MySQL, because it has a foreign key with a generated name. {}",
@@ -333,6 +396,10 @@ mod tests {
                 Some("div_precision_increment"),
             ),
             ("ADD x INT DEFAULT (WEEK(d))", Some("default_week_format")),
+            (
+                "ADD x BLOB AS (AES_ENCRYPT(a, 'k'))",
+                Some("block_encryption_mode"),
+            ),
             ("ADD x INT DEFAULT (PS_CURRENT_THREAD_ID())", Some("thread")),
             (
                 "ADD serial INT, ADD a INT AFTER serial, ADD KEY serial (serial)",
@@ -358,6 +425,28 @@ mod tests {
                 .find(|it| !it.is_remote())
                 .map(|it| it.refusal().contains(advice.unwrap_or_default()));
             assert_eq!(said, advice.map(|_| true), "{clauses}");
+        }
+    }
+
+    #[test]
+    fn ddl_that_may_build_a_fulltext_index_depends_on_the_sessions_stopwords() {
+        use Fulltext::{Defined, Existing};
+        for (sql, wanted) in [
+            ("CREATE TABLE t (a TEXT, FULLTEXT (a))", Some(Defined)),
+            ("CREATE FULLTEXT INDEX i ON t (a)", Some(Defined)),
+            ("ALTER TABLE t ADD FULLTEXT (a)", Some(Defined)),
+            ("ALTER TABLE t FORCE", Some(Existing)),
+            ("TRUNCATE t", Some(Existing)),
+            ("CREATE TABLE u LIKE t", Some(Existing)),
+            ("CREATE TABLE t (`fulltext` TEXT COMMENT 'FULLTEXT')", None),
+            ("CREATE INDEX i ON t (a)", None),
+            ("DROP TABLE t", None),
+        ] {
+            let found = Divergence::find(sql, &LexOptions::default());
+            let found = found
+                .iter()
+                .find_map(|it| Some((it.table.as_str(), it.fulltext?)));
+            assert_eq!(found, wanted.map(|it| ("t", it)), "{sql}");
         }
     }
 

@@ -1,5 +1,7 @@
 //! Reads the stopwords of a table's FULLTEXT indexes, so that a search finds the same rows in a copy.
 
+use vt_sql::ddl::Divergence;
+
 use super::dictionary::is_named;
 use super::session::Session;
 use crate::error::{Error, Result};
@@ -16,8 +18,20 @@ const OF_CHOSEN_TABLE: &str = "SELECT MAX(IF(`key` = 'use_stopword', value, NULL
     FROM information_schema.innodb_ft_config";
 
 impl Session {
+    /// Fails if a copy with this table's stopwords would have other ones on replicas, or on another replica set.
+    pub async fn check_stopwords(&mut self, name: &Name) -> Result<()> {
+        match self.own_stopwords(name).await? {
+            None => Ok(()),
+            Some(_) => Err(Error::Stop(format!(
+                "a copy of table {} would lose its stopwords, which are not the server's. {}",
+                name.table,
+                Divergence::STOPWORD_ADVICE
+            ))),
+        }
+    }
+
     /// The table's stopwords, if it has a FULLTEXT index and they are not those that this session would give it.
-    pub async fn own_stopwords(&mut self, name: &Name) -> Result<Option<Stopwords>> {
+    async fn own_stopwords(&mut self, name: &Name) -> Result<Option<Stopwords>> {
         let sql = format!(
             "SELECT COUNT(*) FROM information_schema.statistics WHERE {} AND index_type = 'FULLTEXT'",
             is_named(name)

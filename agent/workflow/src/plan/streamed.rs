@@ -13,7 +13,8 @@ use super::table::type_name;
 const VOLATILE: &str = "current_timestamp now( curdate( curtime( sysdate( utc_ unix_timestamp() uuid( uuid_short( rand( \
     random_bytes( connection_id( user( database( version(";
 /// The settings that the binary log does not have, or has only by a number that the server assigns.
-const NOT_SENT: [&str; 3] = [
+const NOT_SENT: [&str; 4] = [
+    "block_encryption_mode",
     "default_week_format",
     "div_precision_increment",
     "lc_time_names",

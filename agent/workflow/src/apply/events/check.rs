@@ -9,7 +9,7 @@ use super::{
     parking::name_problems,
     programs::check_programs,
 };
-use crate::error::Result;
+use crate::error::{Error, Result};
 use crate::frame::session::Session;
 use crate::plan::table::{Name, list};
 
@@ -53,17 +53,11 @@ async fn stopword_problems(session: &mut Session, job: &Job) -> Result<Vec<Strin
     );
     let mut problems = Vec::new();
     for [schema, table] in session.texts(&sql).await? {
-        let is_moved = job.tables().is_none_or(|it| it.contains(&table));
-        if is_moved
-            && session
-                .own_stopwords(&Name::new(&schema, &table))
-                .await?
-                .is_some()
-        {
-            problems.push(format!(
-                "the FULLTEXT index of table {table} does not have the server's stopwords, and a copy would lose them: \
-                 give all tablets those stopwords in their configuration, or move by a clone"
-            ));
+        if job.tables().is_none_or(|it| it.contains(&table)) {
+            match session.check_stopwords(&Name::new(&schema, &table)).await {
+                Err(Error::Stop(problem)) => problems.push(problem),
+                other => other?,
+            }
         }
     }
     problems.sort();

@@ -272,6 +272,7 @@ pub async fn create_shards(session: &mut Session, job: &Job, extent: Extent) -> 
         );
         let [flow, _] = inventory.layouts.flows(&table).map_err(Error::Stop)?;
         session.check_float_defaults(source).await?;
+        session.check_stopwords(source).await?;
         for shard in shards {
             session
                 .create_like(id, &Name::new(shard, &table.name), source, &constraints)

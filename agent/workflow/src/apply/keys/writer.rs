@@ -16,6 +16,8 @@ use crate::plan::{
     work::Changed,
 };
 
+const INVALID_FULLTEXT_ID: u16 = 182;
+
 /// Writes within the session's open transaction.
 pub struct Writer<'a> {
     pub session: &'a mut Session,
@@ -312,6 +314,12 @@ impl Writer<'_> {
             match self.all_or_none(&sql(half)).await {
                 Ok(()) => keys = rest,
                 Err(error) if error.is_temporary() => return error,
+                Err(error) if error.code() == Some(INVALID_FULLTEXT_ID) => {
+                    return Error::Stop(format!(
+                        "table {} cannot be copied, because InnoDB accepts each value of its column FTS_DOC_ID only once and in ascending order; cancel the workflow",
+                        flow.table
+                    ));
+                }
                 Err(error) if half.len() == 1 => {
                     return Error::Stop(format!(
                         "{} cannot be copied: {error}; change the row and resume the workflow",

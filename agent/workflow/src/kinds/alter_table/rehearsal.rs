@@ -192,6 +192,7 @@ impl Rehearsal<'_> {
                 note_local_times(session, &self.copies.settings, &mut plan).await?;
                 for flow in &mut plan.flows {
                     self.check_flow(session, flow).await?;
+                    self.check_replicas_agree(session, &flow.targets[0]).await?;
                 }
             }
             plan.ties = ties.clone();
@@ -237,6 +238,30 @@ impl Rehearsal<'_> {
             problem.map_or(Ok(()), |it| Err(Error::Stop(it)))?;
         }
         Ok(())
+    }
+
+    /// Replicas compute the copy's generated columns and indexes themselves, with their own settings.
+    async fn check_replicas_agree(&self, session: &mut Session, copy: &Name) -> Result<()> {
+        let settings = &self.copies.settings;
+        for (name, text) in Divergence::EXPRESSION_SETTINGS {
+            let differs = format!("SELECT {} <> @@GLOBAL.{name}", settings.value(name));
+            if settings.get(name).is_none() || session.number(&differs).await? == 0 {
+                continue;
+            }
+            let table = session.table(copy).await?;
+            if table
+                .expressions
+                .iter()
+                .chain(&table.checks)
+                .any(|it| it.contains(text))
+            {
+                return Err(Error::Stop(format!(
+                    "replicas would compute other values for table {}, because {name} is not replicated; send the statement in a session that has not set it",
+                    table.name
+                )));
+            }
+        }
+        session.check_stopwords(copy).await
     }
 
     async fn check_flow(&mut self, session: &mut Session, flow: &mut Flow) -> Result<()> {

@@ -1,0 +1,147 @@
+"""Session variables that decide what DDL stores, but are neither in the table's definition nor in the binary log."""
+
+from functools import partial
+
+from pymysql.constants import CLIENT
+
+from ..cluster import MAIN, SECOND
+from ..expect import Cases, contains, equal, fails
+from ..names import quoted
+from ..session import Session
+from ..stage import Stage, scenario, vschema_of
+from ..workflow import Workflow
+from .alters import DIVERGES, POSTPONED, connect
+from .defaults import COPIED, outcome_of
+from .splits import start
+
+OFF = "SET innodb_ft_enable_stopword = 0"
+USUAL = "SET innodb_ft_enable_stopword = DEFAULT, innodb_ft_user_stopword_table = NULL"
+# Only the first is one of MySQL's own stopwords.
+WORDS = ["about", "zebra"]
+OWN, LOST = "this session has its own stopwords", "would lose its stopwords"
+
+
+def create(session: Session, table: str, setting: str = USUAL, index: str = ", FULLTEXT (body)") -> None:
+    session.run(setting, f"CREATE TABLE {table} (id INT PRIMARY KEY, n INT, body TEXT{index}, CHECK (n > 0))", USUAL)
+    session.run(f"INSERT INTO {table} VALUES (1, 1, '{' '.join(WORDS)}')")
+
+
+def found_on_tablets(stage: Stage, table: str) -> list[list[str]]:
+    """The different lists of words that the tablets find."""
+    query = f"SELECT 1 FROM {table} WHERE MATCH (body) AGAINST ('{{}}' IN BOOLEAN MODE)"
+    lists = {tuple(it for it in WORDS if server.rows(query.format(it))) for _, server in stage.cluster.servers()}
+    return sorted(map(list, lists))
+
+
+def apply(stage: Stage, keyspace: str, script: str) -> Workflow:
+    return Workflow(stage.cluster, stage.apply(keyspace, script, "--postpone", "--no-wait")["workflows"][0])
+
+
+@scenario(288)
+def a_session_with_its_own_stopwords_builds_no_fulltext_index(stage: Stage) -> None:
+    cases, name = Cases(), stage.keyspace()
+    sharded = stage.keyspace("--sharded", "--shards=2", f"--replica-set={MAIN}", f"--replica-set={SECOND}")
+    for keyspace in (name, sharded):
+        create(stage.application(keyspace), "indexed")
+        create(stage.application(keyspace), "plain", index="")
+        for sql in (
+            "CREATE TABLE t (id INT PRIMARY KEY, body TEXT, FULLTEXT (body))",
+            "CREATE TABLE t LIKE indexed",
+            "CREATE FULLTEXT INDEX words ON plain (body)",
+            "ALTER TABLE plain ADD FULLTEXT (body)",
+            "ALTER TABLE indexed MODIFY n BIGINT",
+            "TRUNCATE indexed",
+        ):
+            for statements in ((OFF, sql), (f"{OFF}; {sql}",), (OFF, f"PREPARE s FROM '{sql}'", "EXECUTE s")):
+                with cases.case(f"{statements} in {keyspace}"), connect(stage, keyspace, client_flag=CLIENT.MULTI_STATEMENTS) as other, fails(OWN):
+                    other.run(*statements)
+            with cases.case(f"a script with {sql} in {keyspace}"), fails(OWN):
+                stage.apply(keyspace, f"{OFF}; {sql}", "--strategy=direct")
+        stage.application(keyspace).run(OFF, "ALTER TABLE plain MODIFY n BIGINT", "TRUNCATE plain", "CREATE TABLE other LIKE plain")
+    cases.finish()
+    stage.application(name).run("CREATE TABLE stopwords (value VARCHAR(30))")
+    for setting in (OFF, f"SET innodb_ft_user_stopword_table = '{name}/stopwords'"):
+        with fails(OWN):
+            stage.application(name).run(setting, "ALTER TABLE plain ADD FULLTEXT (body)")
+        contains(outcome_of(partial(apply, stage, name, f"{setting}; ALTER TABLE plain ADD FULLTEXT (body)")), LOST)
+        with fails(LOST):
+            stage.application(name).run(POSTPONED, setting, "ALTER TABLE plain ADD FULLTEXT (body)")
+    # MySQL does not build the index again for this change.
+    apply(stage, name, f"{OFF}; ALTER TABLE indexed ADD KEY (n)").switch_and_complete()
+    equal(found_on_tablets(stage, f"{name}.indexed"), [["zebra"]], "the words that are found")
+
+
+@scenario(288)
+def a_table_with_its_own_stopwords_is_copied_only_if_they_are_kept_or_mysql_would_replace_them(stage: Stage) -> None:
+    cases, name, admin = Cases(), stage.keyspace(), stage.admin()
+    admin.run(f"USE {name}", "CREATE TABLE stopwords (value VARCHAR(30) PRIMARY KEY)", "INSERT INTO stopwords VALUES ('zebra')")
+    create(admin, "usual")
+    # Earlier releases allowed these, and a clone of another server can have them.
+    tables = {"off": OFF, "a b/é": OFF, "con": f"SET innodb_ft_user_stopword_table = '{name}/stopwords'"}
+    for table, setting in tables.items():
+        create(admin, quoted(table), setting)
+        with cases.case(table):
+            contains(outcome_of(partial(stage.alter, name, quoted(table), "ADD KEY (n)")), LOST)
+    target = f"--to={stage.keyspace('--replica-set', SECOND)}"
+    vschema = vschema_of(**dict.fromkeys(["usual", "off"], ("id", "xxhash")))
+    for what, begin, outcome in (
+        ("a sharding", partial(stage.shard, name, vschema), LOST),
+        ("a move", partial(stage.move, name, SECOND, "--method=copy"), LOST),
+        ("a move of the table", partial(start, stage, "tables", "move", "off", f"--from={name}", target), LOST),
+        ("a move of another table", partial(start, stage, "tables", "move", "usual", f"--from={name}", target), COPIED),
+    ):
+        with cases.case(what):
+            contains(outcome_of(begin), outcome)
+        stage.end_workflows()
+    cases.finish()
+    stage.alter(name, quoted("a b/é"), "MODIFY n BIGINT").switch_and_complete()
+    equal(found_on_tablets(stage, f"{name}.`a b/é`"), [["zebra"]], "the words that are found after a rebuild")
+    admin.run("DROP TABLE stopwords")
+    contains(outcome_of(partial(stage.alter, name, "con", "ADD KEY (n)")), "stopwords that this server no longer offers")
+    equal(admin.value("SELECT @@innodb_ft_aux_table"), None, "the table that InnoDB reports on")
+
+
+@scenario(288, own_cluster=(1, 2), my_cnf=("innodb_ft_enable_stopword=OFF",))
+def the_stopwords_of_the_configuration_reach_every_copy(stage: Stage) -> None:
+    name = stage.keyspace()
+    create(stage.application(name), "t", OFF)
+    apply(stage, name, f"{OFF}; ALTER TABLE t ADD KEY (n)").switch_and_complete()
+    equal(found_on_tablets(stage, f"{name}.t"), [WORDS], "the words that are found")
+    stage.shard(name, vschema_of(t=("id", "numeric"))).switch_and_complete()
+    equal(found_on_tablets(stage, f"`{name}$_40`.t"), [WORDS], "the words that are found in the shard")
+
+
+@scenario(289)
+def a_copy_uses_its_sessions_settings_unless_replicas_would_compute_other_values(stage: Stage) -> None:
+    cases, name = Cases(), stage.keyspace()
+    session = stage.application(name)
+    session.run("CREATE TABLE t (n INT NOT NULL UNIQUE, day DATE)", "INSERT INTO t VALUES (1, '2021-01-03'), (2, NULL), (3, NULL)")
+    apply(stage, name, "SET auto_increment_increment = 10, auto_increment_offset = 3; ALTER TABLE t ADD id SERIAL").switch_and_complete()
+    equal(session.column("SELECT id % 10 FROM t"), [3, 3, 3], "the last digits of the ids")
+    for setting, column in (
+        ("div_precision_increment = 9", "DECIMAL(30, 20) AS (n / 7) STORED"),
+        ("default_week_format = 1", "INT AS (WEEK(day)), ADD KEY (x)"),
+        ("block_encryption_mode = 'aes-256-ecb'", "VARBINARY(64) AS (AES_ENCRYPT(n, 'key')) STORED"),
+    ):
+        with cases.case(setting):
+            contains(outcome_of(partial(apply, stage, name, f"SET {setting}; ALTER TABLE t ADD x {column}")), "replicas would compute other values")
+            with fails(DIVERGES):
+                stage.application(name).run(f"SET {setting}", f"ALTER TABLE t ADD x {column}")
+        stage.end_workflows()
+    cases.finish()
+    # A default is computed only by the primary, and 4 is the server's own value.
+    apply(stage, name, "SET default_week_format = 1; ALTER TABLE t ADD w INT DEFAULT (WEEK(day))").switch_and_complete()
+    apply(stage, name, "SET div_precision_increment = 4; ALTER TABLE t ADD x DECIMAL(9, 6) AS (n / 8) STORED").switch_and_complete()
+    for alias, server in stage.cluster.servers():
+        equal(server.value(f"SELECT CONCAT(w, ' ', x) FROM {name}.t WHERE n = 1"), "0 0.125000", f"the values on {alias}")
+
+
+@scenario(289)
+def a_table_with_its_own_fulltext_ids_stops_its_copy_with_advice_that_works(stage: Stage) -> None:
+    session = stage.application(name := stage.keyspace())
+    session.run("CREATE TABLE t (FTS_DOC_ID BIGINT UNSIGNED PRIMARY KEY, n INT, body TEXT, FULLTEXT (body))", "INSERT INTO t VALUES (1, 1, 'a'), (2, 2, 'b')")
+    workflow = stage.alter(name, "t", "MODIFY n BIGINT")
+    workflow.wait("ready")
+    session.run("UPDATE t SET n = 5 WHERE n = 1")
+    contains(workflow.stopped(), "FTS_DOC_ID only once")
+    workflow.finish("cancel")
