@@ -88,6 +88,32 @@ def the_primary_is_killed_at_each_statement_that_moves_keys(stage: Stage) -> Non
     kill_after_each_statement(stage, "mysqld")
 
 
+@scenario(290, own_cluster=(2, 3))
+def a_switch_stops_when_it_has_lost_two_primaries_in_a_row(stage: Stage) -> None:
+    cluster, family = stage.cluster, Family(stage, SEED)
+    workflow = stage.alter(family.name, "item", "MODIFY n BIGINT")
+    workflow.wait("ready")
+    survivors = {it: stage.admin(it) for it in (cluster.primary(), *cluster.replicas())}
+    for admin in survivors.values():
+        admin.run("SET GLOBAL binlog_group_commit_sync_delay = 200000")
+    # The first statement of a switch hides the table. The repair of one gives it its name again.
+    hides = f"SELECT 1 FROM performance_schema.threads WHERE processlist_info REGEXP '^/.*RENAME TABLE .*_vitrail_w{workflow.id}_0`$'"
+    workflow.do("switch", "--no-wait")
+    for _ in range(2):
+        [victim] = until("a primary switches", lambda: [alias for alias, admin in survivors.items() if admin.rows(hides)], pause=0.005)
+        kill([int((cluster.local / "data" / victim / "mysqld.pid").read_text())])
+        del survivors[victim]
+    for admin in survivors.values():
+        admin.run("SET GLOBAL binlog_group_commit_sync_delay = 0")
+    cluster.heal()
+    contains(workflow.wait("stopped", "switched")["error"], "the primary was lost during each of the last 2 attempts")
+    family.check()
+    workflow.do("resume")
+    workflow.switch_and_complete()
+    family.twin_session.run("ALTER TABLE item MODIFY n BIGINT")
+    family.check()
+
+
 @scenario(223, own_cluster=(2, 2))
 def restores_and_streams_see_a_switch_with_keys_as_one_step(stage: Stage) -> None:
     back_up(stage.cluster, MAIN)

@@ -1,6 +1,7 @@
 //! Copies tables within one server. It reads the binary log only for the keys of changed rows, and copies those rows
 //! again. `engine` decides what a session does; the other modules are its steps.
 
+mod attempts;
 mod cascades;
 mod changed_keys;
 mod clean;

@@ -42,3 +42,40 @@ pub fn resume(workflow: &Workflow, noted: Option<Noted>, side: Side) -> (bool, S
     };
     (switched, start)
 }
+
+/// One lost primary is more likely a failure of its host than a crash that the switch has caused.
+pub const LOST_PRIMARIES_MAX: u64 = 2;
+
+/// An attempt to switch. It is stored before the first DDL statement, and removed once the switch is recorded.
+#[derive(Debug, PartialEq, Eq)]
+pub struct Attempt {
+    /// Identifies the primary's mysqld until it restarts.
+    pub server: String,
+    /// How many attempts just before this one have lost their primary.
+    pub lost_primaries: u64,
+}
+
+impl Attempt {
+    pub fn after(unfinished: Option<&Self>, server: String) -> Self {
+        let lost = unfinished.filter(|it| it.server != server);
+        Self {
+            lost_primaries: lost.map_or(0, |it| it.lost_primaries + 1),
+            server,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_primaries_that_are_lost_in_a_row_count() {
+        let mut last = None;
+        let counts = ["a", "b", "b", "a restarted", "c"].map(|server| {
+            let attempt = Attempt::after(last.as_ref(), server.to_owned());
+            last.insert(attempt).lost_primaries
+        });
+        assert_eq!(counts, [0, 1, 0, 1, 2]);
+    }
+}

@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 use vt_client::BinlogStream;
 use vt_proto::gtid::GtidSet;
 
+use super::attempts::commit_without_attempt;
 use super::changed_keys::ChangedKeys;
 use super::job::{CopyKind, Job};
 use super::state::{Progress, State};
@@ -171,7 +172,7 @@ impl Copier {
         };
         (self.state.switched, self.state.switch_gtid) = (switched, gtid.to_string());
         self.state.position = self.changes.position();
-        self.state.commit(&mut self.session, &self.places).await
+        commit_without_attempt(&mut self.session, &self.places, &self.state).await
     }
 
     /// Copies changed rows, and with `copies_chunk` the next chunk. Returns whether no change is left. After an error

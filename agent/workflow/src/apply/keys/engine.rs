@@ -10,6 +10,7 @@ use vt_proto::{
     workflow::{Pace, Phase},
 };
 
+use super::attempts;
 use super::clean::clean;
 use super::copier::Copier;
 use super::diff::Diff;
@@ -188,8 +189,10 @@ impl<K: CopyKind> Engine<'_, K> {
             return Ok(false);
         }
         let outcome = if copier.next_flow().is_none() && copier.state.diff > 0 {
+            let attempt =
+                attempts::next(&mut copier.session, &copier.places, &copier.state).await?;
             // Every error is temporary: the tables may be renamed already, and the next session checks that.
-            let outcome = copier.switch(&process.server, self.kind, job);
+            let outcome = copier.switch(&process.server, self.kind, job, &attempt);
             outcome.await.map_err(|error| {
                 report.switched = None;
                 Error::Temporary(error.to_string())

@@ -12,6 +12,7 @@ use vt_planner::sharding::COUNTER_TABLE;
 use vt_proto::workflow::Mark;
 use vt_sql::base_table::NOT_A_VIEW;
 
+use super::attempts;
 use super::copier::Copier;
 use super::job::{CopyKind, Counters, Job};
 use super::locks::Locks;
@@ -20,7 +21,7 @@ use crate::error::{Error, Result};
 use crate::frame::blockers::{kill, named};
 use crate::frame::session::Session;
 use crate::frame::verifier::Verifier;
-use crate::plan::{places::Side, table::Name};
+use crate::plan::{places::Side, resume::Attempt, table::Name};
 
 /// The time limit for copying the last changes, before the lock and again under it.
 const CATCH_UP_TIME_MAX: Duration = Duration::from_millis(400);
@@ -42,6 +43,7 @@ impl Copier {
         server: &Server,
         kind: &impl CopyKind,
         job: &Job,
+        attempt: &Attempt,
     ) -> Result<SwitchOutcome> {
         let (mark, force) = (kind.mark(job, self.side, &self.plan)?, job.workflow.force);
         let (mut helper, mut verifier) =
@@ -79,7 +81,10 @@ impl Copier {
         }
         let is_current = self.catch_up().await?;
         let failure = match self.end_old_snapshots(&mut helper, force).await? {
-            None if is_current => self.exchange(&mark, &counters, &mut verifier).await?,
+            None if is_current => {
+                self.exchange(&mark, &counters, attempt, &mut verifier)
+                    .await?
+            }
             None => Some("the last changes took too long to copy".to_owned()),
             failure => failure,
         };
@@ -98,11 +103,13 @@ impl Copier {
         &mut self,
         mark: &Mark,
         counters: &Counters,
+        attempt: &Attempt,
         verifier: &mut Verifier,
     ) -> Result<Option<String>> {
         // Saves the position, or a restart after the switch would read old rows with the new table definition.
         self.state.position = self.changes.position();
         self.state.write(&mut self.session, &self.places).await?;
+        attempts::store(&mut self.session, &self.places, attempt).await?;
         self.carry_counters(counters.raised.as_ref()).await?;
         verifier.snapshot.open_long_snapshot().await?;
         let (places, ties, session) = (&self.places, &self.plan.ties, &mut self.session);
