@@ -274,3 +274,19 @@ def the_new_values_of_an_upsert_have_the_types_of_their_columns(stage: Stage) ->
                 is_inexact = table.kind in ("set", "varbinary") or "ZEROFILL" in definition
                 equal(bool(refusal), bool(more) and is_inexact, f"whether it is refused: {refusal}")
     cases.finish()
+
+
+@scenario(291)
+def many_rows_with_a_lookup_change_their_sharding_column_in_one_statement(stage: Stage) -> None:
+    table = KeyedTable(stage, "INT", "id")
+    table.run(f"INSERT INTO t VALUES {', '.join(f'({it}, 0, {it}, 0)' for it in range(1, 1201))}")
+    # In the second statement, each row takes the key that the row before it has given up.
+    for sql in ("UPDATE t SET id = id + 5000, n = code", "UPDATE t SET id = id + 1, code = code + 1 WHERE code > 1150 ORDER BY id DESC"):
+        table.run(sql)
+        for query in ("SELECT * FROM t", f"SELECT * FROM t WHERE code IN ({', '.join(map(str, range(1202)))})"):
+            same_rows(table.session.rows(query), table.twin_session.rows(query), f"the rows after {sql}")
+    for session in (table.session, table.twin_session):
+        with fails("1062"):
+            session.run("UPDATE t SET id = LEAST(id + 9000, 14050) WHERE code <= 100")
+    same_rows(table.session.rows("SELECT * FROM t"), table.twin_session.rows("SELECT * FROM t"), "the rows after an error")
+    same_rows(table.session.rows("SELECT code FROM codes"), table.twin_session.rows("SELECT code FROM t"), "the lookup")

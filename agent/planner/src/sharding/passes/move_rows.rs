@@ -1,6 +1,8 @@
 //! UPDATE of a sharding column. Rows that stay in their shard are updated there; the others are
 //! deleted and inserted into their new shard.
 
+use std::collections::BTreeSet;
+
 use vt_sql::{
     splice::{qualified, quoted},
     syntax::NodeKind,
@@ -8,7 +10,7 @@ use vt_sql::{
 };
 use vt_vschema::vindex::Destination;
 
-use super::lookup_writes::uncounted;
+use super::lookup_writes::{self, uncounted};
 use super::pass::{PassOutcome::Unchanged, PassResult, nested_writes};
 use super::update_delete::sets_key;
 use crate::sharding::catalog::column::{Column, ColumnKind};
@@ -22,6 +24,9 @@ use crate::sharding::table::{RoutedTable, only_changed, owners};
 
 /// The most rows in one INSERT.
 const ROWS_PER_STATEMENT: usize = 1_000;
+/// The most different UPDATEs with lookups that are planned in advance. Each asks for its rows, and each answer makes the
+/// planner begin again, so their cost is quadratic. More of them are planned one by one, when they run.
+const NESTED_UPDATES_MAX: usize = 4;
 
 pub fn run(statement: &Statement<'_>, all: &[RoutedTable<'_>]) -> PassResult {
     let used = match only_changed(statement, all) {
@@ -58,12 +63,17 @@ pub fn run(statement: &Statement<'_>, all: &[RoutedTable<'_>]) -> PassResult {
     let insertions = moving
         .chunks(ROWS_PER_STATEMENT)
         .map(|rows| uncounted(insertion(&change, &stored, &table, rows)));
-    nested_writes(
-        statement,
-        steps,
-        change.by_key(&staying)?,
-        insertions.collect(),
-    )
+    let mut updates = statement.allowance.collect(change.by_key(&staying)?)?;
+    if lookup_writes::is_affected(statement, used)
+        && BTreeSet::from_iter(&updates).len() > NESTED_UPDATES_MAX
+    {
+        steps.extend(
+            updates
+                .drain(..)
+                .map(|it| WriteStep::new(StepKind::Statement(it), true)),
+        );
+    }
+    nested_writes(statement, steps, updates, insertions.collect())
 }
 
 /// Refuses to move rows where a DELETE and an INSERT would not act as the UPDATE does.
