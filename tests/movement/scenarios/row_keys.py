@@ -255,6 +255,7 @@ def the_new_values_of_an_upsert_have_the_types_of_their_columns(stage: Stage) ->
         ("VARCHAR(5) COLLATE utf8mb4_bin", "'old'", "'N/A'", "k = COALESCE(NULLIF({}, 'n/a'), k)"),
         ("CHAR(5) COLLATE utf8mb4_bin", "'old'", "'N/A'", "n = CASE {} WHEN 'n/a' THEN 1 ELSE 2 END"),
         ("VARCHAR(5) CHARSET latin1", "'a'", "'É'", "n = LENGTH({})"),
+        ("VARCHAR(5) CHARSET latin1", "'a'", "'ÉÉÉ'", "k = {0}, code = LENGTH({0})"),
         ("VARCHAR(5) CHARSET latin1", "'a'", "'É'", "n = {} = _latin1 x'e9' COLLATE latin1_bin"),
         ("TEXT CHARSET utf16", "'a'", "12", "n = LENGTH({})"),
         ("ENUM('a', 'A') COLLATE utf8mb4_bin", "'a'", "'A'", "n = STRCMP({}, 'a')"),

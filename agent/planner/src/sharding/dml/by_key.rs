@@ -69,6 +69,17 @@ pub fn is_joined(statement: &Statement<'_>, used: &RoutedTable<'_>) -> bool {
     names.block(names.table(used.id).block).tables.len() > 1
 }
 
+/// The second argument of `COALESCE('text', column)`, which only gives the result its type. Upserts are rewritten so.
+fn unread_argument(statement: &Statement<'_>, call: NodeId) -> Option<NodeId> {
+    let tree = statement.tree;
+    let mut parts = tree.children(call);
+    let (name, first, second) = (parts.next()?, parts.next()?, parts.next()?);
+    let is_unread = matches!(tree.kind(call), NodeKind::Call { .. })
+        && statement.text(name).eq_ignore_ascii_case(b"COALESCE")
+        && matches!(tree.kind(first), NodeKind::Literal(it) if it != Literal::Null);
+    is_unread.then_some(second)
+}
+
 impl<'s, 'a> Change<'s, 'a> {
     /// Analyses the change to one table. The locking query computes new values for the columns `is_needed` selects.
     pub fn of(
@@ -128,7 +139,10 @@ impl<'s, 'a> Change<'s, 'a> {
                     .unwrap_or_default();
                 is_own && before.iter().any(|(it, _)| it.eq_ignore_case(&name))
             };
-            if let Some(column) = tree.descendants(*value).find(reads) {
+            let nodes = || tree.descendants(*value);
+            let unread =
+                Vec::from_iter(nodes().filter_map(|it| unread_argument(self.statement, it)));
+            if let Some(column) = nodes().filter(|it| !unread.contains(it)).find(reads) {
                 return construct(format!(
                     "an UPDATE over several shards that reads column {} after setting it; repeat the column's new value instead of its name",
                     String::from_utf8_lossy(self.statement.text(column))
