@@ -108,8 +108,10 @@ def a_switch_stops_when_it_has_lost_two_primaries_in_a_row(stage: Stage) -> None
     cluster.heal()
     contains(workflow.wait("stopped", "switched")["error"], "the primary was lost during each of the last 2 attempts")
     family.check()
+    # The request to switch still stands.
     workflow.do("resume")
-    workflow.switch_and_complete()
+    workflow.wait("switched")
+    workflow.finish("complete")
     family.twin_session.run("ALTER TABLE item MODIFY n BIGINT")
     family.check()
 
