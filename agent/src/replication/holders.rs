@@ -51,25 +51,19 @@ mod tests {
     use crate::mysqld::{APP_USER, testing::TestTablet};
 
     #[tokio::test]
-    async fn the_time_in_a_state_does_not_count_from_set_timestamp() {
+    async fn the_lock_query_ignores_set_timestamp_and_its_failure_keeps_the_connection() {
         let tablet = TestTablet::up("z-1").await;
+        let mut admin = tablet.admin().await;
         let mut client = tablet.login(APP_USER, &tablet.passwords.app).await;
         client.query_drop("SET timestamp = 1").await.unwrap();
-        client.query_drop("DO 0").await.unwrap();
+        client.query_drop("DO GET_LOCK('a', 0)").await.unwrap();
         let query = format!(
             "SELECT {SECONDS_IN_STATE} < processlist_time / 1000 FROM performance_schema.threads WHERE processlist_id = {}",
             client.id()
         );
-        let found: Vec<bool> = tablet.admin().await.rows(&query).await.unwrap();
+        let found: Vec<bool> = admin.rows(&query).await.unwrap();
         assert_eq!(found, [true]);
-    }
 
-    #[tokio::test]
-    async fn a_failed_lock_query_reports_no_holders_and_keeps_the_connection() {
-        let tablet = TestTablet::up("z-1").await;
-        let mut admin = tablet.admin().await;
-        let mut client = tablet.login(APP_USER, &tablet.passwords.app).await;
-        client.query_drop("DO GET_LOCK('a', 0)").await.unwrap();
         admin.carry_out(&["SET SESSION max_join_size = 1"]).await;
         assert_eq!(look(&mut admin, false).await.unwrap(), Holders::default());
         assert!(admin.is_open());
