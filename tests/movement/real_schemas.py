@@ -34,7 +34,8 @@ CHANGE, UNDO = "ADD `added online` INT NOT NULL DEFAULT 7 FIRST", "DROP `added o
 TABLE_CHANGED = 1412
 LOAD_SECONDS_MAX = 900
 # So many tables are changed in one copy of a schema. The copies are worked on at the same time.
-TABLES_PER_KEYSPACE, KEYSPACES_AT_ONCE = 130, 2
+TABLES_PER_KEYSPACE = 130
+KEYSPACES_AT_ONCE = int(os.environ.get("MOVEMENT_KEYSPACES", "2"))
 
 
 def value(kind: str, number: int) -> str:
