@@ -186,6 +186,7 @@ words! {
         TablesNotCopied = "tables-not-copied",
         RowsHidden = "rows-hidden",
         IdsDoubled = "ids-doubled",
+        KeyUnenforced = "key-unenforced",
         SharedAccount = "shared-account",
         CoordinatorMissing = "coordinator-missing",
         CertificateSoon = "certificate-soon",

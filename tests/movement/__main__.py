@@ -16,7 +16,7 @@ from pathlib import Path
 
 import pymysql
 
-from . import commit_times, move_times, real_schemas, scenarios
+from . import commit_times, move_times, real_schemas, scenarios, sharded_schemas
 from .cluster import Cluster
 from .expect import Failure, NotPlayed
 from .stage import SCENARIOS, Scenario, Stage
@@ -79,6 +79,7 @@ def main() -> int:
     parser.add_argument("--list", action="store_true", help="name the scenarios, and play none")
     parser.add_argument("--time-commits", action="store_true", help="measure atomic commits, and play no scenario")
     parser.add_argument("--time-moves", type=int, metavar="MIB", help="measure moves of so much data, and play no scenario")
+    parser.add_argument("--shard", action="store_true", help="with --schemas: shard each schema as the advisor suggests, and move half of it")
     parser.add_argument("--schemas", nargs="+", type=Path, metavar="FILE", help="change every table that these SQL files create, and play no scenario")
     parser.add_argument("--cluster", type=Path, metavar="DIR", help="use this running local cluster of two replica sets")
     parser.add_argument("--own-mount", action="store_true", help=argparse.SUPPRESS)
@@ -96,8 +97,8 @@ def main() -> int:
     for ending in (signal.SIGTERM, signal.SIGHUP):
         signal.signal(ending, signal.default_int_handler)
     if arguments.schemas:
-        with running_cluster(arguments.own_mount, (1, 2)) as cluster:
-            is_right = real_schemas.play(cluster, arguments.schemas)
+        with running_cluster(arguments.own_mount, (1 + arguments.shard, 2)) as cluster:
+            is_right = (sharded_schemas if arguments.shard else real_schemas).play(cluster, arguments.schemas)
             if not is_right:
                 keep_logs(cluster, "schemas")
         return int(not is_right)

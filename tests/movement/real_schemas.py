@@ -32,6 +32,7 @@ ROWS = 12
 SESSION = "SET timestamp = 1700000000, sql_mode = 'STRICT_ALL_TABLES', time_zone = '+00:00'"
 CHANGE, UNDO = "ADD `added online` INT NOT NULL DEFAULT 7 FIRST", "DROP `added online`"
 TABLE_CHANGED = 1412
+PLAIN_SETTINGS = ("--skip-log-bin", "--loose-innodb-native-foreign-keys=ON", "--performance-schema=OFF")
 LOAD_SECONDS_MAX = 900
 # So many tables are changed in one copy of a schema. The copies are worked on at the same time.
 TABLES_PER_KEYSPACE = 130
@@ -188,7 +189,6 @@ def play(cluster: Cluster, files: list[Path]) -> bool:
     for file in files:
         count = 1 + file.read_bytes().upper().count(b"CREATE TABLE") // TABLES_PER_KEYSPACE
         parts += [(file, slice(it, None, count)) for it in range(count)]
-    settings = ("--skip-log-bin", "--loose-innodb-native-foreign-keys=ON", "--performance-schema=OFF")
-    with plain_server(cluster, *settings) as socket, Stage(cluster) as stage, ThreadPoolExecutor(KEYSPACES_AT_ONCE) as pool:
+    with plain_server(cluster, *PLAIN_SETTINGS) as socket, Stage(cluster) as stage, ThreadPoolExecutor(KEYSPACES_AT_ONCE) as pool:
         results = list(pool.map(lambda it: play_part(stage, socket, *it), parts))
     return all(results)

@@ -1,14 +1,14 @@
 //! Reads a table's [`Details`] from the servers: a view's query, its triggers, or rows left in the wrong shards.
 
-use vt_planner::ddl::assigned_by_trigger_body;
-use vt_planner::sharding::{Details, Refusal, View};
+use vt_planner::ddl::{Uses, assigned_by_trigger_body};
+use vt_planner::sharding::{Details, Refusal, Trigger, View};
 
-use crate::servers::Servers;
+use crate::servers::{Row, Servers};
 
 /// MySQL's ER_NO_SUCH_TABLE.
 const NO_SUCH_TABLE: u16 = 1146;
 
-/// Reads only the relevant detail: a view's query, the stray rows of a table not in the vschema, or else its triggers.
+/// Reads a view's query, or else a table's triggers, and its stray rows if it is not in the vschema.
 pub async fn read<S: Servers>(
     servers: &mut S,
     scope: &S::Scope,
@@ -42,15 +42,12 @@ pub async fn read<S: Servers>(
             ))
         };
         details.view = Some(View::read(&shown, &shard.schema, keyspace).ok_or_else(unread)?);
-    } else if is_listed {
+    } else {
         let triggers = servers
             .query_as_router(&Details::triggers(&shard, table))
             .await?;
-        details.has_triggers = !triggers.is_empty();
-        let bodies = triggers.iter().flatten().flatten();
-        details.trigger_sets = bodies.flat_map(|it| assigned_by_trigger_body(it)).collect();
-    } else {
-        for part in others {
+        details.triggers = triggers.into_iter().filter_map(trigger).collect();
+        for part in others.into_iter().filter(|_| !is_listed) {
             details.has_stray_rows |= match servers.query_as_keyspace(keyspace, &part).await {
                 Ok(rows) => !rows.is_empty(),
                 // CREATE TABLE has not reached the queried shards yet.
@@ -60,4 +57,13 @@ pub async fn read<S: Servers>(
         }
     }
     Ok(details)
+}
+
+fn trigger(row: Row) -> Option<Trigger> {
+    let [body, event] = <[_; 2]>::try_from(row).ok()?.map(Option::unwrap_or_default);
+    Some(Trigger {
+        event: String::from_utf8_lossy(&event).into_owned(),
+        sets: assigned_by_trigger_body(&body),
+        writes_rows: Uses::of(&body).writes_rows(),
+    })
 }

@@ -1,8 +1,9 @@
 //! Planning as a loop: the planner asks for columns, keys, sequence numbers or rows, and plans again with each answer.
 
 use vt_planner::sharding::{
-    Answer, Answers, Catalog, Entries, Keys, Plan, Probe, Query, Question, Refusal, Route,
-    Skeleton, StepKind, Template, WriteStep, route, shape, variable_values, variables_query,
+    Answer, Answers, Catalog, Entries, Keys, NEUTRAL_SCHEMA, Part, Plan, Probe, Query, Question,
+    Refusal, Route, SHIPPED_BYTES_MAX, Skeleton, StepKind, Template, WriteStep, route, shape,
+    variable_values, variables_query,
 };
 
 use crate::kept_answers::{estimates, result_columns, types};
@@ -138,6 +139,16 @@ pub async fn values_of<S: Servers>(
     Ok(variable_values(&found.rows))
 }
 
+/// The rows of a query, each value as an SQL literal.
+pub async fn rows_of<S: Servers>(
+    servers: &mut S,
+    query: &Query,
+) -> Result<Vec<Vec<Vec<u8>>>, S::Error> {
+    Ok(literals(servers, None, query, SHIPPED_BYTES_MAX)
+        .await?
+        .rows)
+}
+
 async fn answer_all<S: Servers>(
     servers: &mut S,
     scope: &mut S::Scope,
@@ -182,10 +193,13 @@ async fn answer<S: Servers>(
         }
         Question::Keys { keyspace, table } => {
             let shard = servers.any_shard(scope, keyspace)?;
-            let rows = servers
-                .query_catalog(&shard, Keys::query(&shard.schema, table))
-                .await?;
-            let keys = Keys::of_rows(rows.into_iter().filter_map(two_texts));
+            // MySQL hides the keys of tables on which the user has no rights, but plans depend on them.
+            let query = Part::new(
+                shard.set,
+                NEUTRAL_SCHEMA.to_owned(),
+                Keys::query(&shard.schema, table),
+            );
+            let keys = Keys::of_catalog(servers.query_as_router(&query).await?);
             servers.add_keys(scope, (keyspace, table), keys);
             None
         }
@@ -262,13 +276,6 @@ async fn join_keys<S: Servers>(servers: &mut S, probe: &Probe) -> Result<Answer,
     };
     servers.fetch(&probe.fetches, take).await?;
     Ok(rows.map_or(Answer::Nothing, Answer::Rows))
-}
-
-fn two_texts(row: Row) -> Option<(String, String)> {
-    let text =
-        |value: Option<Vec<u8>>| String::from_utf8_lossy(&value.unwrap_or_default()).into_owned();
-    let mut texts = row.into_iter().map(text);
-    Some((texts.next()?, texts.next()?))
 }
 
 async fn uncommitted<S: Servers>(

@@ -65,6 +65,9 @@ pub trait Servers {
     /// MySQL's number for an error, if it has one.
     fn error_code(error: &Self::Error) -> Option<u16>;
 
+    /// The text of an error, if it has one.
+    fn error_text(error: &Self::Error) -> Option<String>;
+
     /// The session's settings for lexing and parsing SQL.
     fn dialect(&self) -> (LexOptions, Modes);
 

@@ -1,8 +1,10 @@
 //! Runs the steps of a write in order, and adds up their results. [`run_step`] has one match arm for each kind of step.
 
-use vt_planner::sharding::{NewIds, Part, Refusal, Route, StepKind, WriteStep};
+use vt_planner::sharding::{Cascade, NewIds, Part, Refusal, Route, StepKind, WriteStep};
 use vt_sql::splice::{qualified, quoted};
 
+use crate::keys::check_unique;
+use crate::questions::rows_of;
 use crate::servers::{Changes, ERRORS_OF_WAITING, Lookups, Row, Servers};
 
 /// The most warnings that are kept, like MySQL's `max_error_count`. Further ones are only counted.
@@ -12,6 +14,8 @@ const WRITES_TOGETHER_MAX: usize = 16;
 /// How deeply generated statements may nest. A REPLACE runs itself again after deleting its duplicates, so without a
 /// limit it would never end if that DELETE missed them.
 const DEPTH_MAX: u8 = 64;
+/// As in InnoDB, a cascade fails if it finds a row at this depth.
+const CASCADES_MAX: u8 = 15;
 /// MySQL's ER_DUP_ENTRY.
 const DUPLICATE_ENTRY: u16 = 1062;
 
@@ -43,6 +47,7 @@ pub async fn run_steps<S: Servers>(
         weight: 1,
         new_ids,
         depth: 0,
+        cascades: 0,
     };
     run_in_turn(servers, steps, counting, &mut total).await?;
     Ok(total)
@@ -56,6 +61,8 @@ struct Counting<'a> {
     new_ids: Option<&'a NewIds>,
     /// How many generated statements enclose the step.
     depth: u8,
+    /// How many of those are cascades of foreign keys.
+    cascades: u8,
 }
 
 impl Counting<'_> {
@@ -134,8 +141,34 @@ async fn run_step<S: Servers>(
             }
             count_write(servers, (part, changes), counting, total).await?;
         }
-        StepKind::Statement(sql) => Box::pin(run_inner(servers, sql, counting, total)).await?,
-        StepKind::Lookup(sql) => Box::pin(run_in_lookups(servers, sql, counting, total)).await?,
+        StepKind::Statement(sql) => {
+            let done = Box::pin(run_inner(servers, sql, counting, total)).await;
+            done.map_err(|it| with_key_name::<S>(it, step))?
+        }
+        StepKind::Lookup(sql) => {
+            let done = Box::pin(run_in_lookups(servers, sql, counting, total)).await;
+            done.map_err(|it| with_key_name::<S>(it, step))?
+        }
+        StepKind::Unique(check) => Box::pin(check_unique(servers, check)).await?,
+        StepKind::Cascade(cascade) => Box::pin(run_cascade(servers, cascade, counting)).await?,
+        StepKind::Forbid(forbidden) => {
+            if !Box::pin(rows_of(servers, &forbidden.0)).await?.is_empty() {
+                return Err(forbidden.1.clone().into());
+            }
+        }
+        StepKind::Fail(error) => return Err(error.clone().into()),
+        StepKind::Warn(error) => {
+            let row = [
+                "Warning".to_owned(),
+                error.code().to_string(),
+                error.to_string(),
+            ];
+            add(
+                total,
+                Changes::of_warnings(vec![row.map(|it| Some(it.into())).to_vec()]),
+                0,
+            );
+        }
         StepKind::Leave(entries) => servers.leftovers().add(entries)?,
         StepKind::TakeOver { old, marking } => {
             if let Some(sql) = servers.leftovers().take_over(old, marking.as_deref())? {
@@ -151,6 +184,53 @@ async fn run_step<S: Servers>(
         }
     }
     Ok(())
+}
+
+/// Replaces the lookup table's key in error 1062 by the key of the client's table.
+fn with_key_name<S: Servers>(error: S::Error, step: &WriteStep) -> S::Error {
+    let renamed = || {
+        let key = step
+            .key_name
+            .clone()
+            .filter(|_| S::error_code(&error) == Some(DUPLICATE_ENTRY))?;
+        let text = S::error_text(&error)?;
+        let (value, _) = text
+            .split_once("Duplicate entry '")?
+            .1
+            .rsplit_once("' for key '")?;
+        let value = value.to_owned();
+        Some(Refusal::Duplicate { value, key })
+    };
+    renamed().map_or(error, Into::into)
+}
+
+/// Changes the children of a foreign key. They count neither as affected rows nor for warnings.
+async fn run_cascade<S: Servers>(
+    servers: &mut S,
+    cascade: &Cascade,
+    outer: Counting<'_>,
+) -> Result<(), S::Error> {
+    let counting = Counting {
+        weight: 1,
+        new_ids: None,
+        cascades: outer.cascades + 1,
+        ..outer
+    };
+    // A level is planned only if the one before it has found rows.
+    if counting.cascades > CASCADES_MAX {
+        return Err(Refusal::CascadeTooDeep.into());
+    }
+    loop {
+        let mut done = Changes::default();
+        run_inner(servers, &cascade.sql, counting, &mut done).await?;
+        if counting.cascades == CASCADES_MAX && done.affected_rows > 0 {
+            return Err(Refusal::CascadeTooDeep.into());
+        }
+        // A batch's own cascades may have removed some of its rows before their turn, so only an empty one is the last.
+        if cascade.limit.is_none() || done.affected_rows == 0 {
+            return Ok(());
+        }
+    }
 }
 
 async fn run_in_lookups<S: Servers>(

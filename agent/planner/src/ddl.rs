@@ -3,19 +3,24 @@
 mod changes;
 mod check;
 mod definition;
+mod entry_changes;
 mod foreign;
 mod functions;
 mod lookup_table;
+mod program_uses;
+mod programs;
 mod proof;
 mod reference;
 mod unique;
 
 pub use changes::{Cascade, Changes, Verb, assigned_by_trigger_body};
-pub use check::{TableFacts, check_entry, check_statement, newly_numbered, unenforced_keys};
+pub use check::{TableFacts, check_entry, check_statement, newly_numbered, unenforceable_keys};
 pub use definition::Definition;
-pub use foreign::{check_foreign_key, check_foreign_keys};
-pub use functions::{called_functions, unusable_functions};
+pub use foreign::check_foreign_key_mode;
+pub use functions::{called_functions, functions_of_session};
 pub use lookup_table::{altered_lookup_table, lookup_table};
+pub use program_uses::Uses;
+pub use programs::{Program, Programs, Reach};
 pub use proof::Proof;
 pub use reference::check_reference_copies;
-pub use unique::{KeyValue, UniqueCheck};
+pub use unique::{KeyValue, NOT_CHECKED, UniqueCheck};

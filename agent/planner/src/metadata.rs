@@ -8,7 +8,7 @@
 //! use vt_sql::syntax::Modes;
 //!
 //! let shards = ["shop$_80", "shop$80_"];
-//! let place = AnsweringShard { keyspace: "shop", schema: "shop$_80", shards: &shards };
+//! let place = AnsweringShard { keyspace: "shop", schema: "shop$_80", shards: &shards, has_lookups: false, next_ids: &Default::default() };
 //! let sql = b"SELECT table_name FROM information_schema.tables WHERE table_schema = 'shop'";
 //! let text = rewrite(sql, &LexOptions::default(), Modes::default(), &place)?;
 //! assert!(text.ends_with(b"WHERE table_schema = 'shop$_80'"));
@@ -24,10 +24,13 @@ mod subject;
 mod tables;
 
 use std::borrow::Cow;
+use std::collections::BTreeMap;
 
 use vt_sql::{
     Kind, LexOptions, Span, Statement, TokenKind, classify, cursor::Cursor, syntax::Modes,
 };
+
+use vt_vschema::OWN_LOOKUP_SUFFIX;
 
 use crate::sharding::Refusal;
 use vt_sql::value::hex;
@@ -35,6 +38,24 @@ use vt_sql::value::hex;
 pub use renames::Renames;
 pub use session::{Fact, with_facts};
 pub use subject::{Question, Subject};
+
+/// The next AUTO_INCREMENT value over all shards, by table. For other tables the answering shard's own value is right.
+pub type NextIds = BTreeMap<String, u64>;
+
+/// The result of SHOW CREATE TABLE with this next id. `None` if it needs no change.
+pub fn with_next_id(definition: &[u8], id: u64) -> Option<Vec<u8>> {
+    const ENGINE: &[u8] = b"\n) ENGINE=InnoDB ";
+    let end = definition
+        .windows(ENGINE.len())
+        .position(|it| it == ENGINE)?
+        + ENGINE.len();
+    let (head, options) = definition.split_at(end);
+    let rest = match options.strip_prefix(b"AUTO_INCREMENT=") {
+        Some(rest) => rest.splitn(2, |it| *it == b' ').nth(1)?,
+        None => options,
+    };
+    (id > 1).then(|| [head, format!("AUTO_INCREMENT={id} ").as_bytes(), rest].concat())
+}
 
 /// A sharded keyspace, and the shard that answers metadata queries for it.
 #[derive(Debug, Clone, Copy)]
@@ -44,6 +65,9 @@ pub struct AnsweringShard<'a> {
     pub schema: &'a str,
     /// All shard schemas that this server may have, of any keyspace. Clients must not see them.
     pub shards: &'a [&'a str],
+    /// Whether routers keep lookup tables in the keyspace. Migration tools must not see those either.
+    pub has_lookups: bool,
+    pub next_ids: &'a NextIds,
 }
 
 impl AnsweringShard<'_> {
@@ -83,8 +107,14 @@ pub fn rewrite<'a>(
         Kind::Select | Kind::Insert | Kind::Replace | Kind::Update | Kind::Delete => {
             query::rewrite(sql, 0, options, modes, place)?
         }
-        Kind::Set(_) | Kind::Do if contains(sql, b"information_schema") => {
-            let what = "information_schema in SET or DO; use SELECT ... INTO";
+        Kind::Set(_) | Kind::Do
+            if statement
+                .schemas
+                .iter()
+                .any(|it| it.name_of(sql).eq_ignore_ascii_case(b"information_schema")) =>
+        {
+            let what =
+                "information_schema in DO, or in SET of a system variable; use SELECT ... INTO";
             return Err(Refusal::Construct(what.to_owned()));
         }
         Kind::Set(_) | Kind::Do => show::with_name(sql, options, place, &statement),
@@ -115,6 +145,13 @@ fn may_ask(sql: &[u8]) -> bool {
 fn begins(text: &[u8], word: &[u8]) -> bool {
     let start = text.get(..word.len());
     start.is_some_and(|it| it.eq_ignore_ascii_case(word))
+}
+
+/// A condition that hides the lookup tables which routers keep. `None` if the statement asks for one by its name.
+fn hide_lookups(sql: &[u8], column: &str) -> Option<String> {
+    let length = OWN_LOOKUP_SUFFIX.len();
+    (!contains(sql, OWN_LOOKUP_SUFFIX.as_bytes()))
+        .then(|| format!("RIGHT({column}, {length}) <> '{OWN_LOOKUP_SUFFIX}'"))
 }
 
 fn contains(text: &[u8], word: &[u8]) -> bool {

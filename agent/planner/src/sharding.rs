@@ -21,6 +21,7 @@
 mod catalog;
 mod context;
 mod dml;
+mod keys;
 mod limits;
 mod lookup;
 mod pass_loop;
@@ -43,16 +44,18 @@ use vt_sql::{LexOptions, syntax::Modes};
 use self::context::with_context;
 
 pub use catalog::column::{Column, ColumnKind};
-pub use catalog::details::{Details, NEUTRAL_SCHEMA, View};
-pub use catalog::keys::{Keys, UniqueKey};
+pub use catalog::details::{Details, NEUTRAL_SCHEMA, Trigger, View};
+pub use catalog::keys::{ForeignKey, Keys, UniqueKey};
 pub use catalog::sequence::{COUNTER_COLUMNS, COUNTER_TABLE, IdSpacing, Sequence, SequenceKind};
 pub use catalog::{Catalog, Keyspace, Owners, Shard};
+pub use keys::validation::KeyScan;
 pub use limits::{KeyLimits, ROWS_ASKED_MAX, ROWS_WORTH_A_PROBE, SHIPPED_BYTES_MAX};
 pub use lookup::check::{Fault, LookupCheck, Problem, Side};
 pub use lookup::checked_table::{CheckedRow, CheckedTable};
 pub use passes::variables::{variable_values, variables_query};
 pub use plan::answer_key::answer_key;
 pub use plan::entries::{Entries, Leftovers};
+pub use plan::key_steps::{Cascade, KeyValues, UniqueCheck, UniqueSearch};
 pub use plan::merged::{Merged, Page, ShortPage};
 pub use plan::probe::{Estimate, Explain, Probe};
 pub use plan::query::{Query, Reading, ResultColumn};

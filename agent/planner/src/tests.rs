@@ -27,7 +27,10 @@ const VSCHEMA: &str = r#"{
 
 const SHARDS: [&str; 3] = ["shop$_40", "shop$40_80", "shop$80_"];
 
+const NO_IDS: &crate::metadata::NextIds = &crate::metadata::NextIds::new();
 const PLACE: AnsweringShard<'_> = AnsweringShard {
+    has_lookups: false,
+    next_ids: NO_IDS,
     keyspace: "shop",
     schema: SHARDS[0],
     shards: &SHARDS,

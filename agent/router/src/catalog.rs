@@ -31,8 +31,8 @@ use vt_proto::user::User;
 use vt_vschema::CompiledKeyspace;
 
 use self::kept::Kept;
-use self::keyspaces::FunctionNames;
 pub use self::keyspaces::Home;
+pub use self::keyspaces::Routines;
 pub use self::names::Names;
 pub use self::plans::CachedPlan;
 use self::plans::Templates;
@@ -97,8 +97,8 @@ struct CachedKeyspace {
     templates: Rc<Templates>,
     /// What was derived from the tables' definitions, and expires with them.
     kept: Rc<Kept>,
-    /// The stored functions that cannot run in just any shard. The list expires with `tables`.
-    unusable_functions: Rc<OnceCell<FunctionNames>>,
+    /// These expire with `tables`.
+    routines: Rc<OnceCell<Rc<Routines>>>,
 }
 
 /// The column definitions of a query, as a single shard returns them.
@@ -163,6 +163,7 @@ impl CatalogCache {
             outer_new_ids: None,
             locks_sources: true,
             has_safe_updates: false,
+            skips_key_checks: false,
             is_inner_query: false,
             may_shorten_pages: None,
             left_out: Vec::new(),
@@ -211,7 +212,7 @@ impl CatalogCache {
             Some(found) => CachedKeyspace {
                 revision,
                 tables: found.lasting_tables(),
-                unusable_functions: Rc::default(),
+                routines: Rc::default(),
                 kept: Rc::default(),
                 since: Instant::now(),
                 names: Rc::new(Names::of(snapshot, route)),
@@ -265,7 +266,7 @@ impl CatalogCache {
         CachedKeyspace {
             revision,
             ddl_count: self.ddl_count.load(Ordering::Acquire),
-            unusable_functions: Rc::default(),
+            routines: Rc::default(),
             vschema: if is_sharded(route) {
                 // A missing or unusable vschema is treated as one without tables.
                 Some(Rc::new(compiled.unwrap_or_default()))
@@ -441,6 +442,7 @@ pub struct StatementCatalog {
     pub outer_new_ids: Option<Rc<NewIds>>,
     pub locks_sources: bool,
     pub has_safe_updates: bool,
+    pub skips_key_checks: bool,
     pub is_inner_query: bool,
     /// `None` until that is decided.
     may_shorten_pages: Option<bool>,

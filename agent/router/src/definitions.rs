@@ -4,7 +4,9 @@
 
 mod audit;
 mod cascades;
+mod entries;
 mod facts;
+mod programs;
 mod proofs;
 mod renames;
 mod rows;
@@ -16,7 +18,9 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use tokio::time::timeout;
-use vt_planner::ddl::{Changes, TableFacts, Verb, check_entry, check_statement, newly_numbered};
+use vt_planner::ddl::{
+    Changes, TableFacts, Verb, check_entry, check_statement, newly_numbered, unenforceable_keys,
+};
 use vt_planner::sharding::Refusal;
 use vt_proto::routing::RoutingSnapshot;
 use vt_proto::wire::agent_request::What;
@@ -25,8 +29,9 @@ use vt_sql::{LexOptions, splice::quoted_name};
 use vt_vschema::{CompiledKeyspace, CompiledTable, Keyspace, OWN_LOOKUP_SUFFIX};
 
 pub use self::cascades::{QualifiedName, deleted_tables, may_delete_from_several};
+use self::entries::Draft;
 pub use self::facts::Inspector;
-pub use self::renames::Renaming;
+pub use self::renames::VschemaSteps;
 use super::Shared;
 use super::backend::own_account::OwnAccount;
 use super::backend::{Failure, Worker};
@@ -38,6 +43,13 @@ const NEWS_TIME_MAX: Duration = Duration::from_secs(2);
 
 fn refusal(reason: String) -> Failure {
     Refusal::Definition(reason).into()
+}
+
+fn is_refusal(failure: &Failure) -> bool {
+    matches!(
+        failure,
+        Failure::Answer(RouterError::OverShards(Refusal::Definition(_)))
+    )
 }
 
 /// Compiles a vschema. `None` if it has errors, which the coordinator reports.
@@ -53,6 +65,9 @@ impl Inspector<'_> {
         vschema: &CompiledKeyspace,
     ) -> Result<Vec<TableFacts>, Failure> {
         let mut all = Vec::new();
+        if self.has_several_shards() {
+            self.check_programs_after_ddl(changes, vschema).await?;
+        }
         for name in changes
             .tables
             .iter()
@@ -100,18 +115,18 @@ impl Inspector<'_> {
         }
     }
 
-    /// Fails if, under the new vschema, queries would look for existing rows in the wrong shard. Returns warnings.
+    /// Fails if, under the new vschema, queries would miss rows, or a key would not hold.
     pub async fn check_vschema(
         &self,
         before: &CompiledKeyspace,
         after: &CompiledKeyspace,
-    ) -> Result<Vec<String>, Failure> {
+    ) -> Result<(), Failure> {
         let mut changed: Vec<_> = after
             .tables()
             .filter(|(name, it)| before.table(name) != Some(it))
             .collect();
         if changed.is_empty() || !self.has_several_shards() {
-            return Ok(Vec::new());
+            return Ok(());
         }
         let present = self.table_names().await?;
         let before = &self.with_name_case(before).await?;
@@ -121,23 +136,25 @@ impl Inspector<'_> {
         }
         let present = BTreeSet::from_iter(present.iter().map(|it| after.spelling(it).into_owned()));
         changed.retain(|it| present.contains(it.0));
-        let mut warnings = Vec::new();
         for (name, entry) in changed {
-            self.check_entry(after, &self.facts(name).await?, before.table(name), entry)
-                .await?;
-            warnings.extend(self.unenforced_keys(name, entry).await?);
+            let (facts, keys) = (self.facts(name).await?, self.keys(name).await?);
+            self.check_entry(&facts, before.table(name), entry).await?;
+            let known = unenforceable_keys(&facts, &keys, before);
+            let mut problems = unenforceable_keys(&facts, &keys, after).into_iter();
+            if let Some(problem) = problems.find(|it| !known.contains(it)) {
+                return Err(refusal(problem));
+            }
         }
-        Ok(warnings)
+        self.check_programs(before, after).await
     }
 
     async fn check_entry(
         &self,
-        vschema: &CompiledKeyspace,
         facts: &TableFacts,
         before: Option<&CompiledTable>,
         after: &CompiledTable,
     ) -> Result<(), Failure> {
-        for proof in check_entry(vschema, facts, before, after).map_err(refusal)? {
+        for proof in check_entry(facts, before, after).map_err(refusal)? {
             if !self.holds(&proof, facts, after).await? {
                 return Err(refusal(proof.failure(facts)));
             }
@@ -150,10 +167,10 @@ impl Inspector<'_> {
     async fn check_schema_change(
         &self,
         sql: &str,
-        vschema: &CompiledKeyspace,
+        draft: &mut Draft,
         renamed: &mut Vec<Vec<u8>>,
     ) -> Result<Vec<String>, Failure> {
-        let changes = Changes::read_in(vschema, sql.as_bytes(), &LexOptions::default());
+        let changes = Changes::read_in(&draft.compiled, sql.as_bytes(), &LexOptions::default());
         if changes.has_query && self.has_several_shards() {
             return Err(refusal(format!(
                 "`{sql:.80}` would run its query in each shard separately; send it with `vtctl sql`"
@@ -168,6 +185,8 @@ impl Inspector<'_> {
                 "`{sql:.80}` cannot be checked until the RENAME before it has run; apply them one after the other"
             )));
         }
+        let entry = self.plan_entry(&changes, draft, false).await?;
+        let vschema = &draft.compiled;
         let all = self.check_statement(&changes, vschema).await?;
         let renaming = self.plan_renames(&changes, vschema).await?;
         if !renaming.before.is_empty() {
@@ -197,7 +216,7 @@ impl Inspector<'_> {
                 "`{sql:.80}` affects a table with lookup vindexes, which only a router maintains; send it with `vtctl sql`, or drop the lookup vindex first if a foreign key prevents that"
             )))
         } else {
-            Ok(renaming.before)
+            Ok([entry.before, renaming.before].concat())
         }
     }
 }
@@ -331,13 +350,13 @@ async fn verdict(
         verdict.problems = inspector.audit(&vschema).await?;
     }
     if let Some(after) = compile(&check.new_vschema) {
-        verdict.warnings = inspector.check_vschema(&vschema, &after).await?;
+        inspector.check_vschema(&vschema, &after).await?;
     }
-    let mut renamed = Vec::new();
+    let (mut renamed, mut draft) = (Vec::new(), Draft::new(&check.vschema, &vschema));
     let deadline = tokio::time::Instant::now() + rows::SEARCH_TIME_MAX;
     for sql in &check.statements {
         for change in inspector
-            .check_schema_change(sql, &vschema, &mut renamed)
+            .check_schema_change(sql, &mut draft, &mut renamed)
             .await?
         {
             if !verdict.vschema_changes.contains(&change) {
@@ -345,7 +364,7 @@ async fn verdict(
             }
         }
         let warnings = inspector
-            .check_rows((sql, check.is_copy), &vschema, deadline)
+            .check_rows((sql, check.is_copy), &draft.compiled, deadline)
             .await?;
         verdict.warnings.extend(warnings);
     }

@@ -185,7 +185,7 @@ pub enum RouterError {
     NoDatabase,
     #[error("vitrail: no keyspace is known yet; create one with: vtctl keyspace create")]
     NoKeyspace,
-    #[error("vitrail: {0}")]
+    #[error("{prefix}{0}", prefix = if .0.is_mysqls() { "" } else { "vitrail: " })]
     OverShards(Refusal),
     #[error("Can't create database '{0}'; database exists")]
     DatabaseExists(String),

@@ -9,15 +9,16 @@ mod counts;
 mod ddl;
 mod describe;
 mod found_rows;
-mod functions;
 mod limits;
 mod load_data;
 mod locks;
 mod merge;
 mod metadata;
+mod next_ids;
 mod plan;
 mod record;
 mod requests;
+mod routines;
 mod sequences;
 mod servers;
 mod snapshot;
@@ -101,6 +102,7 @@ pub struct Context {
     /// The retries left for an upsert that loses a race with another session, and whether its plan can lose one.
     upsert_repeats: u8,
     may_be_overtaken: bool,
+    may_deadlock: bool,
     /// The generated ids, for use by the statements that the write's steps run.
     new_ids: Option<Rc<NewIds>>,
     /// Whether LOCK TABLES has run, so that UNLOCK TABLES must commit.
@@ -223,9 +225,12 @@ impl Executor<'_> {
             }
             // End any transaction that the router began for a query; it has nothing to commit. A write ends its own.
             let was_implicit = self.close_snapshot().await;
-            if std::mem::take(&mut self.context.may_be_overtaken)
+            let is_upsert = std::mem::take(&mut self.context.may_be_overtaken);
+            if (std::mem::take(&mut self.context.may_deadlock) || is_upsert)
+                && self.context.upsert_repeats > 0
                 && let Err(Failure::Answer(error)) = &reply
-                && (error.code() == DUPLICATE_ENTRY || is_alone && self.end_deadlock(error).await)
+                && (is_upsert && error.code() == DUPLICATE_ENTRY
+                    || is_alone && self.end_deadlock(error).await)
             {
                 self.context.upsert_repeats -= 1;
                 self.context.limits = None;

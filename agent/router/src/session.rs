@@ -263,7 +263,8 @@ impl Session {
             .process
             .end(kept_for, self.transaction_since, now);
         self.memory.hold_kept(&self.state);
-        self.recording.end_command(&self.shared, &self.state);
+        self.recording
+            .end_command(&self.shared, &self.state, self.client.answered_error);
     }
 
     /// Adapts the session to new routing, and to changes of its user.

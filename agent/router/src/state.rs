@@ -208,6 +208,8 @@ pub struct State {
     pub waits_briefly: bool,
     /// The open transaction may have changed rows.
     pub has_written: bool,
+    /// Whether a foreign key relies on rows that the transaction has only locked.
+    pub relies_on_locks: bool,
     pub joined: Option<Box<Joined>>,
     /// The process list's slot for this extra connection. `None` in the session's own state.
     slot: Option<Slot>,
@@ -243,6 +245,7 @@ impl State {
             reads_keyspace_log: false,
             waits_briefly: false,
             has_written: false,
+            relies_on_locks: false,
             joined: None,
             slot: None,
         }
@@ -431,6 +434,12 @@ impl State {
     #[must_use]
     pub fn has_setting(&self, name: &[u8], value: &[u8]) -> bool {
         self.setting(name).is_some_and(|it| it == value)
+    }
+
+    #[must_use]
+    pub fn checks_foreign_keys(&self) -> bool {
+        let value = self.setting(b"foreign_key_checks");
+        !value.is_some_and(|it| it.eq_ignore_ascii_case(b"OFF") || it == b"0")
     }
 
     /// The value of a numeric system variable, if the session has set it.

@@ -67,6 +67,17 @@ pub enum VschemaChange {
     DropAutoIncrement {
         table: String,
     },
+    RenameColumn {
+        table: String,
+        from: String,
+        to: String,
+    },
+    /// Adds a key to the table's `unenforced_keys`, or else removes it.
+    Waive {
+        table: String,
+        key: String,
+        is_waived: bool,
+    },
 }
 
 impl VschemaChange {

@@ -8,7 +8,7 @@ mod types;
 use std::collections::BTreeMap;
 use std::sync::{Arc, LazyLock};
 
-use vt_sql::ddl::NameCase;
+use vt_sql::{IgnoreCase, ddl::NameCase};
 
 use super::document::{ForeignKeyMode, Keyspace};
 use super::finding::{Finding, Findings, Item};
@@ -42,6 +42,7 @@ pub struct CompiledTable {
     /// The vindexes that can route a query, best first: unique ones before the others, then by cost.
     pub candidates: Vec<Candidate>,
     pub auto_increment: Option<Sequence>,
+    pub unenforced_keys: Vec<String>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -89,6 +90,12 @@ impl CompiledKeyspace {
         self.tables.get(&*self.spelling(name))
     }
 
+    /// Gives a table this entry, to try a change before it is made.
+    pub fn set_table(&mut self, name: &[u8], entry: CompiledTable) {
+        self.spellings.insert(spelling::lower(name), name.to_vec());
+        self.tables.insert(name.to_vec(), entry);
+    }
+
     /// Returns the vindex with this name, for `SELECT .. FROM vindex`.
     pub fn vindex(&self, name: &[u8]) -> Option<&Arc<Vindex>> {
         self.vindexes.get(name)
@@ -105,7 +112,13 @@ impl CompiledKeyspace {
         sources.chain(consistent.filter_map(|it| it.keyspace()))
     }
 
-    pub fn tables(&self) -> impl Iterator<Item = (&[u8], &CompiledTable)> {
+    /// Whether a vindex has a lookup table that routers create and alter.
+    pub fn has_own_lookups(&self) -> bool {
+        let mut lookups = self.vindexes.values().filter_map(|it| it.lookup());
+        lookups.any(|it| it.table_name().ends_with(crate::OWN_LOOKUP_SUFFIX))
+    }
+
+    pub fn tables(&self) -> impl Iterator<Item = (&[u8], &CompiledTable)> + Clone {
         self.tables
             .iter()
             .map(|(name, table)| (name.as_slice(), table))
@@ -121,6 +134,7 @@ impl CompiledTable {
             vindexes: Vec::new(),
             candidates: Vec::new(),
             auto_increment: None,
+            unenforced_keys: Vec::new(),
         });
         &UNLISTED
     }
@@ -143,6 +157,36 @@ impl CompiledTable {
     /// The primary vindex. `None` if the table is pinned, a reference table, or in an unsharded keyspace.
     pub fn primary(&self) -> Option<&TableVindex> {
         self.vindexes.first()
+    }
+
+    /// The columns of the primary vindex, if there is one.
+    pub fn sharding_columns(&self) -> &[String] {
+        self.primary().map_or(&[], |it| &it.columns)
+    }
+
+    /// Whether the table's rows are divided among the shards.
+    pub fn is_spread(&self) -> bool {
+        self.primary().is_some() && self.fixed_id().is_none()
+    }
+
+    /// Whether all rows are in the first shard, however that is split later.
+    pub fn is_in_first_shard(&self) -> bool {
+        self.pinned
+            .as_ref()
+            .is_some_and(|id| id.iter().all(|it| *it == 0))
+    }
+
+    /// The keyspace id of all rows, if the table is pinned. The first copy of a reference table stands for all copies.
+    pub fn fixed_id(&self) -> Option<KeyspaceId> {
+        match self.kind {
+            TableKind::Reference { .. } => Self::unlisted().pinned.clone(),
+            _ => self.pinned.clone(),
+        }
+    }
+
+    /// Whether the operator has listed this key as one that need not hold over all shards.
+    pub fn waives(&self, key: &str) -> bool {
+        self.unenforced_keys.iter().any(|it| it.eq_ignore_case(key))
     }
 }
 
@@ -168,7 +212,7 @@ impl Keyspace {
             found: Vec::new(),
         };
         if self.foreign_key_mode == ForeignKeyMode::Managed {
-            let message = "foreign_key_mode `managed` is not supported: each MySQL server enforces foreign keys for its own rows, as with `unmanaged`";
+            let message = "foreign_key_mode `managed` has no effect: foreign keys hold over all shards, as with `unmanaged`";
             findings.warn(Item::Whole, message.to_owned());
         }
         let vindexes = self.vindexes(&mut findings);

@@ -76,6 +76,9 @@ pub struct Table {
     /// For a reference table: the table that receives its writes.
     #[serde(skip_serializing_if = "is_default")]
     pub source: String,
+    /// The names of the table's unique and foreign keys that need not hold over all shards.
+    #[serde(skip_serializing_if = "is_default")]
+    pub unenforced_keys: Vec<String>,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]

@@ -18,9 +18,10 @@ mod score;
 mod search;
 #[cfg(test)]
 mod tests;
+mod ties;
 mod workload;
 
 pub use catalog::Cluster;
 pub use recording::{Recorder, Recording};
 pub use report::{Report, Statement, Suggestion, check, suggest};
-pub use schema::{ForeignKey, Index, Schema, Spread, Table, can_shard_by};
+pub use schema::{Index, Schema, Spread, Table, can_shard_by};

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use vt_planner::sharding::{Column, ColumnKind};
-use vt_vschema::{ColumnVindex, Keyspace, VindexDefinition};
+use vt_vschema::{ColumnVindex, Keyspace, OWN_LOOKUP_SUFFIX, VindexDefinition};
 
 use crate::schema::{Schema, Table, can_shard_by};
 
@@ -125,15 +125,20 @@ fn add_lookup(
     let stem = String::from_iter(
         stem.chars()
             .filter(|it| it.is_ascii_alphanumeric() || *it == '_')
-            .take(NAME_LENGTH_MAX - 4),
+            .take(NAME_LENGTH_MAX - 4 - OWN_LOOKUP_SUFFIX.len()),
     );
     let is_free = |name: &String| {
-        schema.position(name.as_bytes()).is_none() && !document.tables.contains_key(name)
+        !document.vindexes.contains_key(name)
+            && schema
+                .position(format!("{name}{OWN_LOOKUP_SUFFIX}").as_bytes())
+                .is_none()
     };
     let mut names = std::iter::once(stem.clone()).chain((2..).map(|it| format!("{stem}_{it}")));
     let name = names.find(is_free).unwrap_or_default();
+    // Routers hide a table with this suffix, and keep its definition in step with the owner's.
+    let lookup_table = format!("{name}{OWN_LOOKUP_SUFFIX}");
     let mut params = vec![
-        ("table", name.clone()),
+        ("table", lookup_table.clone()),
         ("from", columns.join(",")),
         ("to", "keyspace_id".to_owned()),
     ];
@@ -162,7 +167,7 @@ fn add_lookup(
         column_vindexes: vec![by_function(document, &table.columns[lookup.columns[0]])],
         ..Default::default()
     };
-    document.tables.insert(name.clone(), own);
+    document.tables.insert(lookup_table, own);
     ColumnVindex { name, columns }
 }
 

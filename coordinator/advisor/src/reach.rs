@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use vt_planner::ddl::Definition;
+use vt_planner::ddl::{Definition, Program};
 use vt_planner::sharding::{
     Answer, Answers, Catalog as _, Part, Query, Question, Refusal, Route, StepKind, route,
 };
@@ -27,13 +27,29 @@ pub struct Reach {
     pub refusal: Option<String>,
 }
 
+/// For a statement that calls a routine which uses tables: why it cannot run in the first shard, if it cannot.
+fn routine_problem(sql: &[u8], kind: &Kind, sharded: &Sharded<'_>) -> Option<Option<String>> {
+    let programs = &sharded.tables.schema.programs;
+    let statement = Program::of_statement(sql);
+    let reach = programs.reach(&statement);
+    (*kind == Kind::Call || !reach.of_functions.is_empty())
+        .then(|| programs.problem_of(&statement, &reach, &sharded.vschema))
+}
+
 impl Reach {
     pub fn of(statement: &Statement, sharded: &Sharded<'_>) -> Self {
         let (sql, options) = (statement.sql.as_bytes(), LexOptions::default());
         let (schema, mut reach) = (sharded.tables.schema, Self::default());
         let kind = classify(sql, &options).kind;
+        let in_first_shard = routine_problem(sql, &kind, sharded);
         let outcome = match kind {
             _ if statement.has_unknown_table => Ok(()),
+            _ if in_first_shard.is_some() => {
+                reach.shards.insert(0);
+                in_first_shard
+                    .flatten()
+                    .map_or(Ok(()), |it| Err(Refusal::Definition(it)))
+            }
             Kind::Select | Kind::Insert | Kind::Replace | Kind::Update | Kind::Delete => {
                 reach.plan(sql, sharded, 0)
             }
@@ -91,10 +107,14 @@ impl Reach {
                 return Ok(());
             };
             for step in steps {
-                if let StepKind::Statement(sql) | StepKind::Lookup(sql) = step.what {
-                    self.extra_steps += 1;
-                    self.plan(&sql, sharded, depth + 1)?;
+                match step.what {
+                    StepKind::Statement(sql) | StepKind::Lookup(sql) => {
+                        self.plan(&sql, sharded, depth + 1)?
+                    }
+                    StepKind::Unique(_) => self.shards.extend(0..sharded.tables.cluster.shards),
+                    _ => continue,
                 }
+                self.extra_steps += 1;
             }
             return Ok(());
         }

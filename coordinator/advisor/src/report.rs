@@ -156,8 +156,14 @@ fn report(sharded: &Sharded<'_>, workload: &Workload) -> Report {
         problems: tables
             .clone()
             .flat_map(|it| problems(sharded, it))
+            .chain(schema.programs.problems(&sharded.vschema))
             .collect(),
-        hints: Vec::from_iter(tables.clone().filter_map(|it| collation_hint(sharded, it))),
+        hints: Vec::from_iter(
+            tables
+                .clone()
+                .filter_map(|it| collation_hint(sharded, it))
+                .chain(crate::ties::hints(schema)),
+        ),
         transactions: Shares {
             one_shard,
             one_set,
@@ -175,12 +181,10 @@ fn report(sharded: &Sharded<'_>, workload: &Workload) -> Report {
 }
 
 fn obstacles(schema: &Schema) -> Vec<String> {
-    // Whether a trigger or a function can be carried depends on its body, which only `keyspace shard` reads.
     let objects = schema
-        .objects
+        .events
         .iter()
-        .filter(|it| it.starts_with("procedure ") || it.starts_with("event "))
-        .map(|it| format!("{it} cannot be copied to the shards; drop it first"));
+        .map(|it| format!("event {it} cannot be copied to the shards; drop it first"));
     let keyless = schema.tables.iter().filter(|it| !it.has_key()).map(|it| {
         format!(
             "table {} has no primary key, which the copy needs; add one as docs/operations/add-a-primary-key.md describes",

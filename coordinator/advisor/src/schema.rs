@@ -2,16 +2,17 @@
 
 use std::collections::BTreeMap;
 
-use vt_planner::ddl::TableFacts;
-use vt_planner::sharding::{Column, ColumnKind, Keys};
+use vt_planner::ddl::{Programs, TableFacts};
+use vt_planner::sharding::{Column, ColumnKind, ForeignKey, Keys};
 use vt_sql::IgnoreCase;
 
 #[derive(Debug, Clone, Default)]
 pub struct Schema {
     pub keyspace: String,
     pub tables: Vec<Table>,
-    /// Views, triggers, routines and events, each as its kind and name.
-    pub objects: Vec<String>,
+    /// The views, triggers and routines, and the foreign keys of all tables.
+    pub programs: Programs,
+    pub events: Vec<String>,
 }
 
 #[derive(Debug, Clone, Default)]
@@ -20,7 +21,6 @@ pub struct Table {
     pub bytes: u64,
     pub columns: Vec<Column>,
     pub indexes: Vec<Index>,
-    pub foreign_keys: Vec<ForeignKey>,
     /// The distribution of each column's values, by lower-case column name. Empty for an empty table.
     pub spreads: BTreeMap<String, Spread>,
 }
@@ -31,13 +31,6 @@ pub struct Index {
     pub is_unique: bool,
     /// The column names in lower case. A column prefix or an expression has an empty name.
     pub columns: Vec<String>,
-}
-
-#[derive(Debug, Clone, Default)]
-pub struct ForeignKey {
-    pub parent: String,
-    /// Pairs of a column and the parent's column, in lower case.
-    pub columns: Vec<(String, String)>,
 }
 
 /// The distribution of a column's values in a sample of rows.
@@ -81,6 +74,16 @@ impl Schema {
             .position(|it| it.name.as_bytes() == table)
     }
 
+    pub(crate) fn foreign_keys<'a>(
+        &'a self,
+        table: &'a Table,
+    ) -> impl Iterator<Item = &'a ForeignKey> {
+        self.programs
+            .foreign_keys
+            .iter()
+            .filter(|it| it.child == table.name)
+    }
+
     pub(crate) fn keys(&self, table: &Table) -> Keys {
         let unique = table.indexes.iter().filter(|it| it.is_unique);
         let parts = unique.flat_map(|index| {
@@ -89,9 +92,14 @@ impl Schema {
                 .iter()
                 .map(|it| (index.name.clone(), it.clone()))
         });
-        let mut foreign_keys = self.tables.iter().flat_map(|it| &it.foreign_keys);
+        let referencing = self
+            .programs
+            .foreign_keys
+            .iter()
+            .filter(|it| it.parent == table.name);
         Keys {
-            is_referenced: foreign_keys.any(|it| it.parent == table.name),
+            foreign: self.foreign_keys(table).cloned().collect(),
+            referencing: referencing.cloned().collect(),
             ..Keys::of_rows(parts)
         }
     }

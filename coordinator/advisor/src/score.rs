@@ -4,8 +4,9 @@
 
 use std::collections::BTreeSet;
 
-use vt_planner::ddl::{check_entry, check_foreign_key, unenforced_keys};
+use vt_planner::ddl::{Cascade, check_entry, check_foreign_key_mode, unenforceable_keys};
 use vt_planner::sharding::ColumnKind;
+use vt_sql::{IgnoreCase, ddl::OnChange};
 use vt_vschema::{CompiledTable, TableKind};
 
 use crate::catalog::{Cluster, Sharded};
@@ -87,21 +88,43 @@ pub fn data_price(sharded: &Sharded<'_>, table: usize) -> f64 {
     DATA_PRICE * bytes * fullest_share(sharded, table).unwrap_or(1.0)
 }
 
+/// The number of the table's foreign keys that a router would enforce, and of its lookups. Each slows its writes.
+pub fn costly_keys(sharded: &Sharded<'_>, at: usize) -> usize {
+    let (schema, own) = (sharded.tables.schema, entry(sharded, at));
+    let keys = schema.foreign_keys(&schema.tables[at]).filter(|key| {
+        let parent = sharded.vschema.table(key.parent.as_bytes());
+        key.spans_shards(own, parent.unwrap_or(CompiledTable::unlisted()))
+    });
+    keys.count() + own.owned_lookups().count()
+}
+
 /// The constraints that a table would lose under the vschema, or why its entry would be refused.
 pub fn problems(sharded: &Sharded<'_>, at: usize) -> Vec<String> {
     let (schema, entry) = (sharded.tables.schema, entry(sharded, at));
     let (table, vschema) = (&schema.tables[at], &sharded.vschema);
-    let facts = table.facts();
-    let mut problems = Vec::from_iter(check_entry(vschema, &facts, None, entry).err());
-    for key in &table.foreign_keys {
-        let (child, parent) = (table.name.as_bytes(), key.parent.as_bytes());
-        problems.extend(check_foreign_key(child, parent, &key.columns, vschema).err());
-    }
-    let mut keys = schema.keys(table);
-    // Clearing `is_plain` suppresses the advice that applies only to empty tables.
-    keys.unique.iter_mut().for_each(|it| it.is_plain = false);
-    let unenforced = unenforced_keys(&facts, entry, &keys).into_iter();
-    problems.extend(unenforced.map(|it| format!("{it}; a unique lookup vindex would enforce it")));
+    let (mut facts, keys) = (table.facts(), schema.keys(table));
+    facts
+        .cascades
+        .extend(keys.foreign.iter().map(|key| Cascade {
+            columns: key.columns.iter().map(|it| it.to_lower_name()).collect(),
+            parent: key.parent.clone().into_bytes(),
+            deletes_rows: key.action(true) == OnChange::Cascade,
+            copies_updates: key.action(false) == OnChange::Cascade,
+            sets_null: [key.action(true), key.action(false)].contains(&OnChange::SetNull),
+        }));
+    let triggers = schema
+        .programs
+        .all
+        .iter()
+        .filter(|it| it.table.as_ref() == Some(&table.name));
+    facts.triggers.extend(triggers.map(|it| it.body.clone()));
+    let mut problems = Vec::from_iter(check_entry(&facts, None, entry).err());
+    problems.extend(
+        keys.foreign
+            .first()
+            .and_then(|_| check_foreign_key_mode(&facts.name, vschema).err()),
+    );
+    problems.extend(unenforceable_keys(&facts, &keys, vschema));
     let columns = entry.primary().into_iter().flat_map(|it| &it.columns);
     for column in columns.filter(|it| table.spread(it).has_null) {
         problems.push(format!(

@@ -8,7 +8,8 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use crate::catalog::{Sharded, Tables};
 use crate::placement::{Placement, document};
 use crate::schema::{Table, can_shard_by};
-use crate::score::{Cost, Planned, REFUSAL_PRICE, data_price, problems};
+use crate::score::{Cost, Planned, REFUSAL_PRICE, costly_keys, data_price, problems};
+use crate::ties::ties;
 use crate::workload::{ColumnId, Usage, Workload};
 
 const KEYS_PER_TABLE_MAX: usize = 8;
@@ -20,6 +21,10 @@ const TIE_MIN: f64 = 0.5;
 const DISTINCT_MIN: f64 = 0.25;
 /// A table stays pinned unless another placement lowers the score by this much.
 const GAIN_MIN: f64 = 0.000_1;
+/// The score of a lookup or of a foreign key that spans shards, besides what it costs the recorded statements.
+const KEY_PRICE: f64 = 2.0 * GAIN_MIN;
+/// A table is no reference table if more than this share of the statements that use it write to it.
+const REFERENCE_WRITES_MAX: f64 = 0.01;
 
 type Family = BTreeMap<usize, usize>;
 /// Some tables, each with its placement.
@@ -44,6 +49,8 @@ pub struct Search<'a> {
     keys: Vec<Vec<usize>>,
     statements: Vec<Vec<usize>>,
     transactions: Vec<BTreeSet<usize>>,
+    /// For each table, whether it may be a reference table.
+    may_be_copied: Vec<bool>,
     /// The weight of all statements that use tables, and the bytes of all tables.
     totals: (f64, f64),
     /// Compiled vschemas by subset of tables. A plan depends only on the statement's tables, so most are reused.
@@ -95,7 +102,9 @@ impl<'a> Search<'a> {
                 .iter()
                 .for_each(|it| statements[*it].push(at));
         }
-        let mut weight = 0.0;
+        let (mut weight, ties) = (0.0, ties(tables.schema));
+        // For each table, the weight of all statements that use it, and of its writes.
+        let mut uses = vec![(0.0, 0.0); all.len()];
         for (at, transaction) in workload.transactions.iter().enumerate() {
             for statement in transaction
                 .statements
@@ -105,6 +114,8 @@ impl<'a> Search<'a> {
                 weight += transaction.weight * f64::from(!statement.tables.is_empty());
                 for table in &statement.tables {
                     transactions[*table].insert(at);
+                    uses[*table].0 += transaction.weight;
+                    uses[*table].1 += transaction.weight * f64::from(statement.is_write);
                 }
             }
         }
@@ -112,7 +123,18 @@ impl<'a> Search<'a> {
             keys: all
                 .iter()
                 .enumerate()
-                .map(|(at, it)| keys_of(at, it, &usage))
+                .map(|(at, it)| {
+                    if ties[at].is_some() {
+                        Vec::new()
+                    } else {
+                        keys_of(at, it, &usage)
+                    }
+                })
+                .collect(),
+            may_be_copied: uses
+                .iter()
+                .zip(&ties)
+                .map(|((all, writes), tie)| tie.is_none() && *writes <= all * REFERENCE_WRITES_MAX)
                 .collect(),
             totals: (
                 weight.max(1.0),
@@ -234,7 +256,9 @@ impl<'a> Search<'a> {
         let table = &self.tables.schema.tables[at];
         let mut choices = vec![Placement::Pinned];
         // An empty table is never made a reference table, because nothing shows that it will stay small.
-        choices.extend((!table.spreads.is_empty()).then_some(Placement::Reference));
+        choices.extend(
+            (!table.spreads.is_empty() && self.may_be_copied[at]).then_some(Placement::Reference),
+        );
         choices.extend(self.keys[at].iter().copied().map(Placement::by));
         let Placement::Sharded { column, searched } = present else {
             return choices;
@@ -282,9 +306,8 @@ impl<'a> Search<'a> {
                 + REFUSAL_PRICE * f64::from(cost.is_refused);
         }
         for (at, table) in schema.tables.iter().enumerate() {
-            let parents = table
-                .foreign_keys
-                .iter()
+            let parents = schema
+                .foreign_keys(table)
                 .filter_map(|it| schema.position(it.parent.as_bytes()));
             let related = BTreeSet::from_iter(parents.chain([at]));
             if related.is_disjoint(&changed) {
@@ -292,7 +315,9 @@ impl<'a> Search<'a> {
             }
             let (bytes, is_pinned) = (self.totals.1, layout.placements[at] == Placement::Pinned);
             let price = |it: &Sharded<'_>| {
-                data_price(it, at) / bytes + REFUSAL_PRICE * problems(it, at).len() as f64
+                data_price(it, at) / bytes
+                    + KEY_PRICE * costly_keys(it, at) as f64
+                    + REFUSAL_PRICE * problems(it, at).len() as f64
             };
             let price = self
                 .vschema(own(&related, &layout.placements))

@@ -39,7 +39,6 @@ fn table(name: &str, mib: u64, columns: &[(&str, f64)], keys: &[&str]) -> Table 
         bytes: mib << 20,
         columns: columns.iter().map(|it| column(it.0)).collect(),
         indexes: keys.iter().enumerate().map(index).collect(),
-        foreign_keys: Vec::new(),
         spreads: columns
             .iter()
             .map(|it| (it.0.to_owned(), spread(it.1)))
@@ -67,7 +66,7 @@ fn shop() -> Schema {
             table("product", 1, &[("id", 0.001), ("price", 0.01)], &["id"]),
             table("unused", 0, &[("id", 1.0)], &["id"]),
         ],
-        objects: Vec::new(),
+        ..Schema::default()
     }
 }
 
@@ -149,10 +148,16 @@ fn a_lookup_vindex_is_suggested_only_where_it_saves_more_than_it_costs() {
 #[test]
 fn a_suggestion_keeps_the_rows_of_a_foreign_key_in_one_shard() {
     let mut schema = shop();
-    schema.tables[2].foreign_keys.push(ForeignKey {
-        parent: "orders".to_owned(),
-        columns: vec![("who".to_owned(), "id".to_owned())],
-    });
+    schema
+        .programs
+        .foreign_keys
+        .push(vt_planner::sharding::ForeignKey {
+            child: schema.tables[2].name.clone(),
+            columns: vec!["who".to_owned()],
+            parent: "orders".to_owned(),
+            parent_columns: vec!["id".to_owned()],
+            ..Default::default()
+        });
     let found = best(&schema, &[]);
     assert_eq!(found.report.problems, [""; 0]);
     assert_ne!(found.tables["orders"], "by buyer");
@@ -161,7 +166,13 @@ fn a_suggestion_keeps_the_rows_of_a_foreign_key_in_one_shard() {
 #[test]
 fn a_check_reports_refused_statements_and_constraints_that_would_be_lost() {
     let mut schema = shop();
-    schema.objects.push("procedure refund".to_owned());
+    schema.events.push("nightly".to_owned());
+    schema.programs.put(vt_planner::ddl::Program {
+        kind: "procedure".to_owned(),
+        name: "refund".to_owned(),
+        table: None,
+        body: b"DELETE FROM orders WHERE buyer = who".to_vec(),
+    });
     schema.tables[2].indexes.clear();
     let vschema = r#"{"sharded": true, "vindexes": {"hash": {"type": "hash"}}, "tables": {
         "customer": {"column_vindexes": [{"column": "id", "name": "hash"}]},

@@ -127,14 +127,19 @@ impl Workload {
 fn foreign_key_columns(schema: &Schema) -> Vec<(ColumnId, ColumnId)> {
     let mut pairs = Vec::new();
     for (at, table) in schema.tables.iter().enumerate() {
-        for key in &table.foreign_keys {
-            pairs.extend(key.columns.iter().filter_map(|(own, other)| {
-                let parent = schema.position(key.parent.as_bytes())?;
-                Some((
-                    (at, table.position(own)?),
-                    (parent, schema.tables[parent].position(other)?),
-                ))
-            }));
+        for key in schema.foreign_keys(table) {
+            pairs.extend(
+                key.columns
+                    .iter()
+                    .zip(&key.parent_columns)
+                    .filter_map(|(own, other)| {
+                        let parent = schema.position(key.parent.as_bytes())?;
+                        Some((
+                            (at, table.position(own)?),
+                            (parent, schema.tables[parent].position(other)?),
+                        ))
+                    }),
+            );
         }
     }
     pairs

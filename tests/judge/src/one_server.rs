@@ -300,6 +300,13 @@ impl Servers for OneServer {
         }
     }
 
+    fn error_text(error: &End) -> Option<String> {
+        match error {
+            End::Refused(refusal) => Some(refusal.to_string()),
+            End::Failed(_) | End::Broken(_) => None,
+        }
+    }
+
     fn dialect(&self) -> (LexOptions, Modes) {
         Default::default()
     }

@@ -96,6 +96,10 @@ const ELSEWHERE: &[(FindingId, &str)] = &[
         "tests/tests/cluster/sharded_changes.rs",
     ),
     (
+        FindingId::KeyUnenforced,
+        "tests/tests/cluster/sharded_changes.rs",
+    ),
+    (
         FindingId::IdsDoubled,
         "tests/tests/cluster/sharded_changes.rs",
     ),

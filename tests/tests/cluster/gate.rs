@@ -11,7 +11,7 @@ use vt_tests::cluster::{
 
 use super::{
     backups, create_keyspace, demo, failover, one_database, policy, router_tls, sharded_changes,
-    sharding, succeeds, users,
+    sharded_keys, sharding, succeeds, users,
 };
 
 /// The timeout of `tests/movement/run`. It is long, because the first run downloads Python packages.
@@ -99,6 +99,7 @@ mod two_sets {
         every_column_type_survives_an_online_alter_and_a_sharding => async |it| movement(it, &["17"]).await,
         every_kind_of_table_moves_there_and_back => async |it| movement(it, &["80"]).await,
         foreign_keys_are_added_and_dropped_online => async |it| movement(it, &["225"]).await,
+        keys_hold_over_two_replica_sets => sharded_keys::keys_hold,
         generated_ddl_keeps_every_row_findable => sharded_changes::generated_changes,
         generated_statements_answer_as_on_one_server => sharding::generated_statements,
     }

@@ -35,6 +35,7 @@ mod policy;
 mod router_tls;
 mod sessions;
 mod sharded_changes;
+mod sharded_keys;
 mod sharding;
 mod streams;
 mod users;

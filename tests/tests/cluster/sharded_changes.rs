@@ -89,6 +89,7 @@ async fn old_tables_are_findings(cluster: &LocalCluster, router: &Login) -> anyh
         "INSERT INTO visit (tenant) VALUES (1)",
         "INSERT INTO misplaced (tenant) VALUES (4)",
         "CREATE TRIGGER moves BEFORE INSERT ON triggered FOR EACH ROW SET NEW.tenant = 7",
+        "ALTER TABLE triggered ADD UNIQUE KEY short_name (name(3))",
         "USE `old_tables:c0-`",
         "INSERT INTO visit (tenant) VALUES (4)",
     ] {
@@ -99,6 +100,8 @@ async fn old_tables_are_findings(cluster: &LocalCluster, router: &Login) -> anyh
     for words in [
         "ids-doubled",
         "rows-hidden",
+        "key-unenforced",
+        "ADD UNENFORCED KEY `short_name`",
         "old_tables.misplaced",
         "old_tables.triggered",
         "old_tables.member",

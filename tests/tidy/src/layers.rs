@@ -154,6 +154,7 @@ pub const LAYERS: &[Layers] = &[
             &["prepare", "template", "rules"],
             &["pass_loop"],
             &["passes"],
+            &["keys"],
             &["dml"],
             &["select"],
             &["route"],

@@ -8,11 +8,12 @@ use vt_sql::{LexOptions, cursor::Cursor};
 use vt_vschema::CompiledKeyspace;
 
 use super::functions::varying_call;
+use super::programs::Program;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum Verb {
     CreateTable,
-    /// ALTER TABLE, CREATE INDEX or CREATE TRIGGER.
+    /// ALTER TABLE, CREATE INDEX, DROP INDEX or CREATE TRIGGER.
     AlterTable,
     /// DROP TABLE and TRUNCATE.
     RemoveRows,
@@ -36,6 +37,10 @@ pub struct Changes {
     pub drops: bool,
     /// Whether the statement is CREATE TABLE .. SELECT.
     pub has_query: bool,
+    /// The trigger, routine or view that the statement defines.
+    pub program: Option<Program>,
+    /// The names of the indexes and constraints that the statement drops.
+    pub(super) dropped_keys: Vec<String>,
     /// Whether `columns` lists every column of the table.
     pub(super) has_all_columns: bool,
     pub(super) columns: Vec<ColumnDefinition>,
@@ -122,6 +127,8 @@ impl Changes {
             drops: (statement.operation, statement.object) == (Drop, Table),
             has_query: statement.query.is_some(),
             actions: statement.actions().cloned().collect(),
+            program: Program::of(statement),
+            dropped_keys: dropped_keys(statement),
             ..Changes::default()
         };
         match (statement.operation, statement.object) {
@@ -130,7 +137,7 @@ impl Changes {
                 let has_list = matches!(statement.actions().next(), Some(Action::Add(_)));
                 changes.has_all_columns = has_list && !changes.has_query;
             }
-            (Alter, Table) | (Create, Index) => changes.verb = Verb::AlterTable,
+            (Alter, Table) | (Create | Drop, Index) => changes.verb = Verb::AlterTable,
             (Create, Trigger) => {
                 changes.verb = Verb::AlterTable;
                 let sql = statement.words().sql;
@@ -152,6 +159,28 @@ impl Changes {
         }
         changes.renames.retain(|(from, to)| from != to);
         changes
+    }
+
+    /// Whether MySQL may run the ALTER by copying the rows into a new table, for which it checks their foreign keys.
+    pub fn may_copy_rows(&self) -> bool {
+        self.actions.iter().any(|action| match action {
+            Action::Redefine(..) | Action::Convert(_) | Action::OrderBy => true,
+            Action::Algorithm(name) => name.lowercase() == "copy",
+            Action::Add(items) => items.iter().any(|it| {
+                it.kind == ItemKind::Check || it.column().is_some_and(|it| it.is_generated)
+            }),
+            _ => false,
+        })
+    }
+
+    pub fn adds_keys(&self) -> bool {
+        !self.unique_keys.is_empty()
+            || self
+                .actions
+                .iter()
+                .flat_map(Action::foreign_keys)
+                .next()
+                .is_some()
     }
 
     /// Whether the statement drops or renames a column.
@@ -261,6 +290,20 @@ pub(super) fn collation(encoding: &Encoding) -> Option<String> {
         "latin1" => "latin1_swedish_ci".to_owned(),
         other => format!("{other}_general_ci"),
     })
+}
+
+fn dropped_keys(statement: &DdlStatement<'_>) -> Vec<String> {
+    if (statement.operation, statement.object) == (Operation::Drop, ObjectKind::Index) {
+        return statement.names.iter().map(|it| it.name.text()).collect();
+    }
+    let clauses = statement
+        .clauses
+        .iter()
+        .filter(|it| it.action == Action::DropKey);
+    let names = clauses
+        .map(|it| statement.words().within(it.span))
+        .map(|words| words.lowercase(if words.is(1, "PRIMARY") { 1 } else { 2 }));
+    names.collect()
 }
 
 fn cascade(key: &ForeignKey) -> Option<Cascade> {

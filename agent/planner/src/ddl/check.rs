@@ -3,12 +3,12 @@
 
 use vt_sql::{
     IgnoreCase, LexOptions,
-    ddl::{Action, ColumnDefinition},
+    ddl::{Action, ColumnDefinition, ItemKind},
+    splice::quoted_name,
 };
 use vt_vschema::{CompiledKeyspace, CompiledTable, TableKind, TableVindex};
 
 use super::changes::{Cascade, Changes, Verb, assigned_by_trigger_body, collation, data_type};
-use super::foreign;
 use super::functions::varying_call;
 use super::proof::Proof;
 use crate::sharding::{Column, ColumnKind, Keys, UniqueKey};
@@ -70,8 +70,10 @@ pub fn check_statement(
     let Some(entry) = vschema.table(&facts.name).filter(|_| !exists) else {
         return Ok(());
     };
-    let foreign_keys = changes.actions.iter().flat_map(Action::foreign_keys);
-    foreign::check(foreign_keys, &facts.name, vschema)?;
+    let mut keys = new_unique_keys(changes);
+    if let Some(key) = keys.find(|it| !it.is_plain && it.spans_shards(entry)) {
+        return Err(unenforceable(&table, &key, entry));
+    }
     check_trigger(
         facts,
         entry,
@@ -98,20 +100,17 @@ pub fn check_statement(
     let drops_partition =
         actions.any(|it| matches!(it, Action::DropPartition | Action::TruncatePartition));
     let owned = entry.owned_lookups().next().map(|it| &it.0.name);
-    if let Some(vindex) =
-        owned.filter(|_| drops_partition || changes.cascades.iter().any(|it| it.deletes_rows))
-    {
+    if let Some(vindex) = owned.filter(|_| drops_partition) {
         return Err(format!(
-            "MySQL would delete rows of {table} but keep their entries in the lookup vindex {vindex}; use DELETE instead of ON DELETE CASCADE, DROP PARTITION or TRUNCATE PARTITION"
+            "MySQL would delete rows of {table} but keep their entries in the lookup vindex {vindex}; use DELETE instead of DROP PARTITION or TRUNCATE PARTITION"
         ));
     }
-    check_key_columns(changes, vschema, facts, entry)
+    check_key_columns(changes, facts, entry)
 }
 
 /// Checks that the DDL neither removes a column of the table's vindexes nor changes its values.
 fn check_key_columns(
     changes: &Changes,
-    vschema: &CompiledKeyspace,
     facts: &TableFacts,
     entry: &CompiledTable,
 ) -> Result<(), String> {
@@ -129,23 +128,18 @@ fn check_key_columns(
         }
         if changes.gone_columns.contains(column) {
             return Err(format!(
-                "{subject}, and cannot be dropped or renamed; first run ALTER VSCHEMA ON {table} DROP VINDEX {}, and add it again afterwards",
+                "{subject}, and cannot be dropped, nor renamed except by a direct ALTER through a router; first run ALTER VSCHEMA ON {table} DROP VINDEX {}, and add it again afterwards",
                 vindex.name
             ));
         }
-        let is_cascaded = is_cascaded(
-            &changes.cascades,
-            vschema,
-            column,
-            Some(vindex) == entry.primary(),
-        );
+        let is_cascaded = is_cascaded(&changes.cascades, entry, vindex, column);
         if is_cascaded || defined.is_some_and(|it| it.is_generated || it.has_on_update) {
             return Err(format!(
                 "{subject}, so MySQL must not generate it, or change it by ON UPDATE or SET NULL; set it in your statements"
             ));
         }
         let Some(old) = facts
-            .column(column)
+            .column(&changes.name_before(column))
             .filter(|_| !facts.filled_shards.is_empty())
         else {
             continue;
@@ -164,21 +158,18 @@ fn check_key_columns(
     Ok(())
 }
 
-/// Whether a foreign key changes a column of a vindex.
+/// Whether a foreign key changes a column of a vindex in a way that no UPDATE could. The router runs other cascades.
 fn is_cascaded(
     cascades: &[Cascade],
-    vschema: &CompiledKeyspace,
+    entry: &CompiledTable,
+    vindex: &TableVindex,
     column: &String,
-    is_primary: bool,
 ) -> bool {
-    // Cascading a sharded parent's key is safe: the parent row stays in its shard, or its UPDATE is refused.
-    let is_spread = |parent: &[u8]| {
-        vschema
-            .table(parent)
-            .is_none_or(|it| it.kind == TableKind::Ordinary)
-    };
+    let lookup = vindex.vindex.lookup();
+    let may_change = vindex.is_owned || Some(vindex) == entry.primary() && lookup.is_none();
+    let may_be_null = vindex.is_owned && lookup.is_some_and(|it| it.ignore_nulls);
     let mut own = cascades.iter().filter(|it| it.columns.contains(column));
-    own.any(|it| it.sets_null || it.copies_updates && !(is_primary && is_spread(&it.parent)))
+    own.any(|it| it.sets_null && !may_be_null || it.copies_updates && !may_change)
 }
 
 /// The existing column that an ALTER TABLE makes AUTO_INCREMENT in a sharded table. Each shard would replace its NULLs
@@ -280,7 +271,6 @@ pub(super) fn keeps_values(old: &Column, new: &ColumnDefinition, table_collation
 
 /// Checks a column of a vindex that the entry `after` adds.
 fn check_new_column(
-    vschema: &CompiledKeyspace,
     facts: &TableFacts,
     after: &CompiledTable,
     vindex: &TableVindex,
@@ -295,25 +285,10 @@ fn check_new_column(
             names.join(", ")
         ));
     };
-    let is_cascaded = is_cascaded(
-        &facts.cascades,
-        vschema,
-        name,
-        Some(vindex) == after.primary(),
-    );
+    let is_cascaded = is_cascaded(&facts.cascades, after, vindex, name);
     if column.is_updated || column.is_generated || is_cascaded {
         return Err(format!(
             "{subject}: MySQL sets its value automatically. Choose a column that the application sets"
-        ));
-    }
-    if vindex.is_owned
-        && facts
-            .cascades
-            .iter()
-            .any(|it| it.deletes_rows || it.sets_null)
-    {
-        return Err(format!(
-            "{subject}: a foreign key deletes or changes the table's rows without updating the lookup table. Remove ON DELETE CASCADE and SET NULL first"
         ));
     }
     Ok(())
@@ -321,7 +296,6 @@ fn check_new_column(
 
 /// Checks a table's new vschema entry; `before` is the old one, if any. Returns the checks for its existing rows.
 pub fn check_entry<'a>(
-    vschema: &CompiledKeyspace,
     facts: &TableFacts,
     before: Option<&CompiledTable>,
     after: &'a CompiledTable,
@@ -337,7 +311,7 @@ pub fn check_entry<'a>(
         })
     };
     for (vindex, name) in key_columns(after).filter(|it| is_new(it.0)) {
-        check_new_column(vschema, facts, after, vindex, name)?;
+        check_new_column(facts, after, vindex, name)?;
     }
     let moves = before.is_none_or(|it| placement(it) != placement(after));
     let options = LexOptions::default();
@@ -369,41 +343,81 @@ pub fn check_entry<'a>(
     Ok(proofs)
 }
 
-/// A warning for each unique key that is enforced only within each shard.
-pub fn unenforced_keys(facts: &TableFacts, entry: &CompiledTable, keys: &Keys) -> Vec<String> {
-    let (table, Some(primary)) = (facts.name(), entry.primary()) else {
-        return Vec::new();
-    };
-    let unenforced = keys.unique.iter().filter(|key| {
-        let is_part = |vindex: &TableVindex| vindex.columns.iter().all(|it| key.has(it));
-        let has_new_id = facts
-            .columns
-            .iter()
-            .any(|it| it.is_numbered && key.has(&it.name))
-            || entry
-                .auto_increment
-                .as_ref()
-                .is_some_and(|it| key.has(&it.column));
-        let mut others = entry.vindexes.iter().filter(|it| it.vindex.is_unique());
-        !(has_new_id || is_part(primary) || others.any(is_part))
+/// The unique keys that a statement adds, under the names that MySQL will give them.
+fn new_unique_keys(changes: &Changes) -> impl Iterator<Item = UniqueKey> {
+    let items = changes.actions.iter().flat_map(|action| match action {
+        Action::Add(items) => &items[..],
+        _ => &[],
     });
-    let warning = |key: &UniqueKey| {
-        let head = format!(
-            "unique key {} of {table} is enforced only within each shard, because it does not include {}",
-            key.name,
-            primary.columns.join(", ")
-        );
-        if key.is_plain {
+    items.filter_map(|item| {
+        let ItemKind::Index {
+            is_primary,
+            is_unique: true,
+            parts,
+        } = &item.kind
+        else {
+            return None;
+        };
+        let first = parts.first()?.as_ref().map(|it| it.column.clone());
+        let given = item.name.as_ref().map(|it| it.text());
+        let whole = parts.iter().flatten().filter(|it| it.prefix.is_none());
+        let columns = Vec::from_iter(whole.map(|it| it.column.clone()));
+        Some(UniqueKey {
+            name: (is_primary.then(|| "PRIMARY".to_owned()).or(given).or(first))
+                .unwrap_or("functional_index".to_owned()),
+            is_plain: columns.len() == parts.len(),
+            columns,
+        })
+    })
+}
+
+fn waiver(table: &str, key: &str) -> String {
+    format!(
+        "if the key need not hold, list it under the table's unenforced_keys in the vschema: ALTER VSCHEMA ON {} ADD UNENFORCED KEY {}",
+        quoted_name(table),
+        quoted_name(key)
+    )
+}
+
+fn unenforceable(table: &str, key: &UniqueKey, entry: &CompiledTable) -> String {
+    format!(
+        "unique key {} of {table} would hold only within each shard, because it has a prefix or an expression, and does not \
+         include {}. Put it on whole columns, which may be generated ones; or, {}",
+        key.name,
+        entry.sharding_columns().join(", "),
+        waiver(table, &key.name)
+    )
+}
+
+/// A message for each key of the table that neither MySQL nor the router can enforce, and that is not waived.
+pub fn unenforceable_keys(
+    facts: &TableFacts,
+    keys: &Keys,
+    vschema: &CompiledKeyspace,
+) -> Vec<String> {
+    let entry_of = |name: &[u8]| vschema.table(name).unwrap_or(CompiledTable::unlisted());
+    let (table, entry) = (facts.name(), entry_of(&facts.name));
+    let unique = keys
+        .unique
+        .iter()
+        .filter(|it| !it.is_plain && it.spans_shards(entry));
+    let foreign = keys.foreign.iter().filter_map(|key| {
+        let mut columns = key.columns.iter().filter_map(|it| facts.column(&it.to_lower_name()));
+        let column = columns.find(|it| it.is_generated)?;
+        (key.spans_shards(entry, entry_of(key.parent.as_bytes())) && !entry.waives(&key.name)).then(|| {
             format!(
-                "{head}. To enforce it, run while the table is empty: ALTER VSCHEMA ON {table} ADD VINDEX {table}_{}({}) USING consistent_lookup_unique",
-                key.columns.join("_"),
-                key.columns.join(", ")
+                "foreign key {} of {table} spans shards, and the router cannot check its generated column {}. Keep the rows of \
+                 both tables in one shard; or, {}",
+                key.name,
+                column.name,
+                waiver(&table, &key.name)
             )
-        } else {
-            head
-        }
-    };
-    unenforced.map(warning).collect()
+        })
+    });
+    unique
+        .map(|it| unenforceable(&table, it, entry))
+        .chain(foreign)
+        .collect()
 }
 
 #[cfg(test)]
@@ -459,6 +473,9 @@ mod tests {
             "ALTER TABLE member DROP serial, DROP INDEX id, ADD KEY mail (mail), ADD note TEXT AFTER id",
             "ALTER TABLE plain CONVERT TO CHARACTER SET latin1",
             "ALTER TABLE plain ADD FOREIGN KEY (id) REFERENCES member (id) ON DELETE CASCADE ON UPDATE CASCADE",
+            "ALTER TABLE member ADD FOREIGN KEY (id) REFERENCES plain (id) ON DELETE CASCADE",
+            "ALTER TABLE plain ADD FOREIGN KEY (id) REFERENCES land (id) ON UPDATE CASCADE",
+            "ALTER TABLE plain ADD UNIQUE (mail(9), id), ADD UNIQUE (mail)",
             "ALTER TABLE unlisted DROP id",
             "CREATE TABLE plain (a INT, `ID` INT, PRIMARY KEY (id))",
             "CREATE TABLE plain LIKE other",
@@ -489,10 +506,9 @@ mod tests {
             "ALTER TABLE plain CHANGE id key_id INT",
             "ALTER TABLE member DROP COLUMN mail",
             "ALTER TABLE member MODIFY mail TIMESTAMP ON UPDATE CURRENT_TIMESTAMP",
-            "ALTER TABLE member ADD FOREIGN KEY (id) REFERENCES plain (id) ON DELETE CASCADE",
-            "ALTER TABLE plain ADD FOREIGN KEY (id) REFERENCES land (id) ON UPDATE CASCADE",
+            "ALTER TABLE plain ADD FOREIGN KEY (id) REFERENCES land (id) ON DELETE SET NULL",
+            "ALTER TABLE plain ADD UNIQUE (mail(9))",
             "ALTER TABLE member TRUNCATE PARTITION p",
-            "CREATE TABLE plain (id INT, parent INT REFERENCES member (id))",
             "ALTER TABLE plain EXCHANGE PARTITION p WITH TABLE other",
             "CREATE TRIGGER g BEFORE UPDATE ON member FOR EACH ROW BEGIN DO 1; SET NEW.mail = TRIM(NEW.mail); END",
             "CREATE TRIGGER g BEFORE INSERT ON plain FOR EACH ROW SET NEW.serial = 7",
@@ -509,26 +525,22 @@ mod tests {
             [&b"member"[..], b"plain", b"land"].map(|it| vschema.table(it).unwrap());
         let (filled, empty) = (facts(b"t", true), facts(b"t", false));
         assert_eq!(
-            check_entry(&vschema, &filled, None, plain),
+            check_entry(&filled, None, plain),
             Ok(vec![Proof::Placed(&plain.vindexes[0])])
         );
         assert_eq!(
-            check_entry(&vschema, &filled, Some(plain), member),
+            check_entry(&filled, Some(plain), member),
             Ok(vec![Proof::LookedUp(&member.vindexes[1])])
         );
         assert_eq!(
-            check_entry(&vschema, &filled, Some(plain), land),
+            check_entry(&filled, Some(plain), land),
             Ok(vec![Proof::Copied])
         );
-        assert_eq!(
-            check_entry(&vschema, &filled, Some(member), plain),
-            Ok(Vec::new())
-        );
-        assert_eq!(check_entry(&vschema, &empty, None, member), Ok(Vec::new()));
+        assert_eq!(check_entry(&filled, Some(member), plain), Ok(Vec::new()));
+        assert_eq!(check_entry(&empty, None, member), Ok(Vec::new()));
         let triggers = vec![b"SET NEW.id = 1".to_vec()];
         assert!(
             check_entry(
-                &vschema,
                 &TableFacts {
                     triggers,
                     ..empty.clone()
@@ -539,6 +551,6 @@ mod tests {
             .is_err()
         );
         let columns = empty.columns[1..].to_vec();
-        assert!(check_entry(&vschema, &TableFacts { columns, ..empty }, None, plain).is_err());
+        assert!(check_entry(&TableFacts { columns, ..empty }, None, plain).is_err());
     }
 }

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use vt_sql::{
     Kind, LexOptions, Span, Statement, Traits, classify,
-    ddl::{Action, DdlStatement, ObjectKind, Operation, Words},
+    ddl::{Action, DdlStatement, ObjectKind, Operation},
     keyword::Keyword,
     splice::{Splices, quoted},
 };
@@ -14,7 +14,7 @@ use vt_vschema::CompiledKeyspace;
 use crate::sharding::Refusal;
 
 use super::changes::Changes;
-use super::foreign;
+use super::foreign::check_foreign_key_mode;
 use super::functions::creates_unusable_function;
 
 /// A DDL statement that runs in every shard, with only the schema name changed.
@@ -67,8 +67,11 @@ impl<'a> Definition<'a> {
             ObjectKind::Trigger => &[],
             _ => ddl.targets(),
         };
-        if let Some(child) = tables.first() {
-            foreign::check(ddl.foreign_keys(), &child.name.bytes, vschema).or_else(refuse)?;
+        if let Some(child) = tables
+            .first()
+            .filter(|_| ddl.foreign_keys().next().is_some())
+        {
+            check_foreign_key_mode(&child.name.bytes, vschema).or_else(refuse)?;
         }
         let source = ddl.query.as_ref().map(|query| Source {
             query: query.span,
@@ -140,38 +143,26 @@ fn refused(statement: &Statement, ddl: &DdlStatement<'_>) -> Option<&'static str
         return Some("DDL in a multi-statement query; send each statement separately");
     }
 
-    let trigger_body = ddl.trigger.as_ref().map(|it| ddl.words().within(it.body));
     match (&statement.kind, ddl.object) {
         (Kind::Maintenance, K::Table) => None,
         (Kind::Maintenance, _) => Some(
             "CACHE INDEX, LOAD INDEX, or a maintenance statement without the word TABLE; run it in each shard, after USE `keyspace:shard`",
         ),
-        (Kind::Ddl, K::Trigger) if trigger_body.is_some_and(reaches_other_rows) => Some(
-            "triggers that read or write other rows, which may be in other shards; do that in the application's transaction",
-        ),
         (Kind::Ddl, K::Table | K::View | K::Index | K::Trigger) => None,
-        // Allow DROP: a session that targeted specific shards may have created these routines.
-        (Kind::Ddl, K::Procedure | K::Function) if ddl.operation == Operation::Drop => None,
-        (Kind::Ddl, K::Function) if creates_unusable_function(&ddl.words()) => Some(
-            "stored functions that use tables, session variables, session state or a keyspace-qualified name, because they would see \
-             only one shard; put the function's query into your statements",
-        ),
-        (Kind::Ddl, K::Function) => None,
+        (Kind::Ddl, K::Function)
+            if ddl.operation == Operation::Create && creates_unusable_function(&ddl.words()) =>
+        {
+            Some(
+                "stored functions that use session variables, session state or a keyspace-qualified name, because they may run \
+             on any server; put the function's expression into your statements",
+            )
+        }
+        (Kind::Ddl, K::Function | K::Procedure) => None,
         (Kind::Ddl, _) => Some(
-            "stored procedures and events, which would see only one shard; send their statements from the application",
+            "events, which every shard would run; send their statements from a scheduler such as cron",
         ),
-        _ => Some("a statement that is not DDL for a table, view, index, trigger or function"),
+        _ => Some("a statement that is not DDL for a table, view, index, trigger or routine"),
     }
-}
-
-/// Whether a trigger's body does more than set values of its own row.
-fn reaches_other_rows(text: Words<'_>) -> bool {
-    text.positions().any(|at| match text.items[at].keyword {
-        Keyword::Select | Keyword::Update | Keyword::Delete | Keyword::Call => true,
-        // INSERT() and REPLACE() are also string functions.
-        Keyword::Insert | Keyword::Replace => text.symbol(at + 1) != b'(',
-        _ => false,
-    })
 }
 
 /// The error codes for running this statement a second time, as observed with MySQL 9.7.
@@ -181,7 +172,7 @@ fn done(ddl: &DdlStatement<'_>) -> Vec<u16> {
         (O::Create, K::Table | K::View) => vec![1050],
         (O::Create, K::Index) => vec![1061],
         (O::Create, K::Trigger) => vec![1359],
-        (O::Create, K::Function) => vec![1304],
+        (O::Create, K::Procedure | K::Function) => vec![1304],
         (O::Drop, K::Table | K::View) => vec![1051],
         (O::Drop, K::Index) => vec![1091],
         (O::Drop, K::Trigger) => vec![1360],

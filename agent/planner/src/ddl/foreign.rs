@@ -1,96 +1,96 @@
-//! Checks foreign keys in a sharded keyspace. MySQL enforces them only within one shard, so parent and child row must
-//! be in the same shard: the key must include the sharding columns, or the parent must be a reference table.
+//! The foreign keys in DDL for a sharded keyspace: whether they are allowed, and where they place a new table.
 
 use vt_sql::{
-    IgnoreCase, LexOptions,
-    ddl::{DdlStatement, ForeignKey},
+    IgnoreCase,
+    ddl::{self, Action, OnChange},
+    splice::quoted_name,
 };
-use vt_vschema::{CompiledKeyspace, CompiledTable, ForeignKeyMode, TableKind};
+use vt_vschema::{CompiledKeyspace, ForeignKeyMode};
 
-/// Pairs of a foreign key's column and the parent table's column that it refers to.
-type KeyColumns = [(String, String)];
+use super::changes::Changes;
+use super::check::TableFacts;
+use crate::sharding::ForeignKey;
 
-/// Refuses a table's foreign keys if child and parent rows could be in different shards.
-pub fn check<'a>(
-    mut keys: impl Iterator<Item = &'a ForeignKey>,
-    child: &[u8],
-    vschema: &CompiledKeyspace,
-) -> Result<(), String> {
-    keys.try_for_each(|key| {
-        let columns = Vec::from_iter(key.columns.iter().cloned().zip(key.parent_columns.clone()));
-        let advice = if columns.is_empty() {
-            ". The parent's columns must be named after REFERENCES"
-        } else {
-            ""
-        };
-        check_foreign_key(child, &key.parent.name.bytes, &columns, vschema)
-            .map_err(|it| it + advice)
-    })
-}
-
-/// Like `check`, for a fragment of a table's definition given as text.
-pub fn check_foreign_keys(
-    sql: &str,
-    child: &str,
-    vschema: &CompiledKeyspace,
-) -> Result<(), String> {
-    let sql = format!("CREATE TABLE t ({sql})");
-    let statement = DdlStatement::parse(sql.as_bytes(), &LexOptions::default());
-    check(statement.foreign_keys(), child.as_bytes(), vschema)
-}
-
-pub fn check_foreign_key(
-    child: &[u8],
-    parent: &[u8],
-    columns: &KeyColumns,
-    vschema: &CompiledKeyspace,
-) -> Result<(), String> {
-    judge(child, parent, columns, vschema).map_err(|reason| {
-        let [child, parent] = [child, parent].map(String::from_utf8_lossy);
-        format!("the foreign key from {child} to {parent}: {reason}")
-    })
-}
-
-fn judge(
-    child: &[u8],
-    parent: &[u8],
-    columns: &KeyColumns,
-    vschema: &CompiledKeyspace,
-) -> Result<(), &'static str> {
-    if vschema.foreign_key_mode == ForeignKeyMode::Disallow {
-        return Err(
-            "the vschema's foreign_key_mode is `disallow`; set it to `unmanaged`, or remove the foreign key",
-        );
-    }
-    let (Some(child), Some(parent)) = (vschema.table(child), vschema.table(parent)) else {
-        // Accept the foreign key, as migrations create tables before they are in the vschema. MySQL itself refuses a
-        // child row whose parent is in another shard.
+/// Refuses a foreign key of the table if the vschema allows none.
+pub fn check_foreign_key_mode(child: &[u8], vschema: &CompiledKeyspace) -> Result<(), String> {
+    if vschema.foreign_key_mode != ForeignKeyMode::Disallow {
         return Ok(());
-    };
-    if share_shard(columns, child, parent) {
-        Ok(())
-    } else {
-        Err(
-            "parent and child row may be in different shards; shard both tables by the key's columns with the same vindex, or make the parent a reference table",
-        )
     }
+    Err(format!(
+        "a foreign key of {}: the vschema's foreign_key_mode is `disallow`; set it to `unmanaged`, or remove the foreign key",
+        String::from_utf8_lossy(child)
+    ))
 }
 
-fn share_shard(columns: &KeyColumns, child: &CompiledTable, parent: &CompiledTable) -> bool {
-    if matches!(parent.kind, TableKind::Reference { .. }) {
-        return true;
-    }
-    if child.pinned.is_some() || parent.pinned.is_some() {
-        return child.pinned == parent.pinned;
-    }
-    let (Some(ours), Some(theirs)) = (child.primary(), parent.primary()) else {
-        return false;
+fn rule(action: OnChange) -> String {
+    let words = match action {
+        OnChange::Restrict => "NO ACTION",
+        OnChange::Cascade => "CASCADE",
+        OnChange::SetNull => "SET NULL",
     };
-    let is_part = |(column, of_parent): (&String, &String)| {
-        let mut pairs = columns.iter();
-        pairs.any(|it| it.0.eq_ignore_case(column) && it.1.eq_ignore_case(of_parent))
-    };
-    ours.vindex == theirs.vindex
-        && ours.columns.len() == theirs.columns.len()
-        && ours.columns.iter().zip(&theirs.columns).all(is_part)
+    words.to_owned()
+}
+
+impl Changes {
+    /// The foreign keys that the statement adds. One without a name in the statement has an empty name.
+    pub fn foreign_keys(&self) -> Vec<ForeignKey> {
+        let child = self.tables.first().map(|it| String::from_utf8_lossy(it));
+        let convert = |name: String, key: &ddl::ForeignKey| ForeignKey {
+            name,
+            child: child.clone().unwrap_or_default().into_owned(),
+            columns: key.columns.clone(),
+            parent: key.parent.name.text(),
+            parent_columns: key.parent_columns.clone(),
+            delete_rule: rule(key.on_delete),
+            update_rule: rule(key.on_update),
+        };
+        let mut all = Vec::new();
+        for action in &self.actions {
+            let Action::Add(items) = action else {
+                continue;
+            };
+            for item in items {
+                if let Some(key) = item.foreign_key() {
+                    let name = item.name.as_ref().map(|it| it.text());
+                    all.push(convert(name.unwrap_or_default(), key));
+                }
+            }
+        }
+        all
+    }
+
+    /// The ALTER VSCHEMA that puts the rows of an empty table without an entry into the shards of their parents, so that
+    /// MySQL enforces the key. `None` if no new foreign key has the sharding columns of its parent.
+    pub fn placement(&self, facts: &TableFacts, vschema: &CompiledKeyspace) -> Option<String> {
+        let can_shard_by = |name: &String| match self.column(name) {
+            Some(new) => new.is_required && !new.is_generated && !new.has_on_update,
+            None => facts
+                .column(name)
+                .is_some_and(|it| !it.is_nullable && !it.is_generated && !it.is_updated),
+        };
+        self.foreign_keys().iter().find_map(|key| {
+            let parent = vschema
+                .table(key.parent.as_bytes())
+                .filter(|it| it.is_spread())?;
+            let vindex = parent
+                .primary()
+                .filter(|it| it.vindex.function().is_some())?;
+            let columns = vindex.columns.iter().map(|name| {
+                let place = key
+                    .parent_columns
+                    .iter()
+                    .position(|it| it.eq_ignore_case(name))?;
+                key.columns
+                    .get(place)
+                    .filter(|it| can_shard_by(it))
+                    .map(|it| quoted_name(it))
+            });
+            Some(format!(
+                "ALTER VSCHEMA ON {} ADD VINDEX {}({})",
+                quoted_name(&facts.name()),
+                quoted_name(&vindex.name),
+                columns.collect::<Option<Vec<_>>>()?.join(", ")
+            ))
+        })
+    }
 }

@@ -1,5 +1,5 @@
 //! Stored functions in a sharded keyspace. Each shard has a copy, and any of them may be the one that runs. So a
-//! function may use neither tables nor the session's state.
+//! function may not use the session's state. `programs` decides which tables it may use.
 
 use std::collections::BTreeSet;
 
@@ -10,8 +10,6 @@ use vt_sql::{
     ddl::Words,
 };
 
-/// The statements that read or change tables, or run others. SELECT counts only together with FROM.
-const STATEMENTS: &str = "update delete call table create drop alter";
 /// Built-in functions whose result depends on the connection or its current schema.
 const OF_CONNECTION: &str = "last_insert_id row_count found_rows connection_id database schema user session_user system_user get_lock \
                              release_lock release_all_locks is_free_lock is_used_lock";
@@ -50,8 +48,8 @@ pub(crate) fn varying_call(sql: &[u8], options: &LexOptions) -> Option<String> {
     builtin.or_else(|| Some(called_functions(sql, options).into_iter().next()?.0))
 }
 
-/// The stored functions whose result depends on the shard that runs them. `all` has each name and, if readable, body.
-pub fn unusable_functions(all: &[(String, Option<Vec<u8>>)]) -> BTreeSet<String> {
+/// The stored functions whose result depends on the connection that runs them. `all` has each name and, if readable, body.
+pub fn functions_of_session(all: &[(String, Option<Vec<u8>>)]) -> BTreeSet<String> {
     let options = LexOptions::default();
     let mut unusable = BTreeSet::new();
     loop {
@@ -61,7 +59,7 @@ pub fn unusable_functions(all: &[(String, Option<Vec<u8>>)]) -> BTreeSet<String>
                 .any(|it| it.1 || unusable.contains(&it.0))
         };
         let is_unusable = |body: &Vec<u8>| {
-            with_words(body, &options, |it| depends_on_shard(it, 0)) || calls_one(body)
+            with_words(body, &options, |it| uses_session(it, 0)) || calls_one(body)
         };
         let found = all
             .iter()
@@ -78,7 +76,7 @@ fn is_qualified(text: &Words<'_>, at: usize) -> bool {
     at > 0 && text.symbol(at - 1) == b'.'
 }
 
-/// Whether CREATE FUNCTION defines a shard-dependent function. SET of an undeclared name counts as a system variable.
+/// Whether CREATE FUNCTION defines a function that depends on its session. SET of an undeclared name counts as a system variable.
 pub(super) fn creates_unusable_function(text: &Words<'_>) -> bool {
     let parameters = (0..text.items.len())
         .skip_while(|at| !text.is(*at, "function"))
@@ -87,7 +85,11 @@ pub(super) fn creates_unusable_function(text: &Words<'_>) -> bool {
         (0..at).any(|it| text.items[it].kind.is_name() && text.lowercase(it) == text.lowercase(at))
     };
     let sets_variable = |at: usize| {
+        // The SET of an UPDATE or INSERT names columns.
+        let mut earlier = (0..at).rev().take_while(|it| text.symbol(*it) != b';');
         text.is(at, "set")
+            && !earlier
+                .any(|it| text.is_any(it, "update insert replace") && text.symbol(it + 1) != b'(')
             && !text.is_any(at - 1, "character char")
             && text.symbol(at + 1) != b'('
             && at + 1 < text.items.len()
@@ -95,34 +97,18 @@ pub(super) fn creates_unusable_function(text: &Words<'_>) -> bool {
     };
     let calls_elsewhere = |at: usize| is_qualified(text, at) && text.symbol(at + 1) == b'(';
     // The host of a definer, which comes before the parameters, looks like a user variable.
-    depends_on_shard(text, parameters.unwrap_or(1))
+    uses_session(text, parameters.unwrap_or(1))
         || parameters.is_some_and(|from| {
             (from..text.items.len()).any(|at| sets_variable(at) || calls_elsewhere(at))
         })
 }
 
-/// Whether the function body that begins at `from` uses a table or the session's state.
-fn depends_on_shard(text: &Words<'_>, from: usize) -> bool {
-    let all = || from..text.items.len();
-    let arguments = all().filter(|at| {
-        text.is_any(*at, "extract trim substring substr mid") && text.symbol(at + 1) == b'('
-    });
-    let arguments: Vec<usize> = arguments
-        .flat_map(|at| {
-            let inside = text.part(at + 2..text.after(at + 1) - 1);
-            inside.outermost().map(move |it| at + 2 + it)
-        })
-        .collect();
-    all().any(|at| text.is(at, "select"))
-        && all().any(|at| text.is(at, "from") && !arguments.contains(&at))
-        || (from..text.items.len()).any(|at| match text.symbol(at + 1) == b'(' {
-            _ if text.items[at].kind == TokenKind::UserVariable || text.is_any(at, STATEMENTS) => {
-                true
-            }
-            true => text.is_any(at, OF_CONNECTION),
-            // INSERT() and REPLACE() are also string functions.
-            false => text.is_any(at, "insert replace"),
-        })
+/// Whether the function body that begins at `from` uses the session's state.
+fn uses_session(text: &Words<'_>, from: usize) -> bool {
+    (from..text.items.len()).any(|at| {
+        text.items[at].kind == TokenKind::UserVariable
+            || text.symbol(at + 1) == b'(' && text.is_any(at, OF_CONNECTION)
+    })
 }
 
 #[cfg(test)]
@@ -130,7 +116,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn stored_functions_that_use_tables_or_session_state_are_unusable_as_are_their_callers() {
+    fn stored_functions_that_use_session_state_are_found_as_are_their_callers() {
         let all = [
             ("Net", Some("RETURN (ROUND(x / 1.19, 2))")),
             (
@@ -146,7 +132,7 @@ mod tests {
                 ),
             ),
             ("outer", Some("RETURN `Middle`(x)")),
-            ("middle", Some("RETURN total(x)")),
+            ("middle", Some("RETURN total(x) + counts()")),
             ("Total", Some("RETURN (SELECT SUM(n) FROM t)")),
             (
                 "logs",
@@ -159,8 +145,8 @@ mod tests {
         ];
         let all = all.map(|(name, body)| (name.to_owned(), body.map(|it| it.as_bytes().to_vec())));
         assert_eq!(
-            Vec::from_iter(unusable_functions(&all)).join(" "),
-            "counts foreign hidden last_id logs middle outer total"
+            Vec::from_iter(functions_of_session(&all)).join(" "),
+            "counts foreign hidden last_id middle outer"
         );
     }
 }

@@ -29,7 +29,7 @@ pub struct KeyValue {
     pub column: Column,
 }
 
-const NOT_CHECKED: &str = "could not check a new unique key for duplicates across shards, because it has an expression \
+pub const NOT_CHECKED: &str = "could not check a new unique key for duplicates across shards, because it has an expression \
     or a new column; to have it checked, add the column or a generated one first, and the key in a second statement";
 const NOT_CONVERTED: &str = "could not check whether the new type of a column gives a unique key duplicates across \
     shards; look for them with GROUP BY and HAVING COUNT(*) > 1";
@@ -285,7 +285,7 @@ impl Changes {
     }
 
     /// The name that a column has before the statement.
-    fn name_before(&self, name: &str) -> String {
+    pub(super) fn name_before(&self, name: &str) -> String {
         let old_name = self.actions.iter().find_map(|action| match action {
             Action::RenameColumn(from, to) if to.lowercase() == name => Some(from),
             Action::Redefine(Some(from), to) if to.name.lowercase() == name => Some(from),

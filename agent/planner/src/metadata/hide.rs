@@ -11,9 +11,9 @@ use vt_sql::{
     },
 };
 
-use super::literal;
 use super::query::{Operand, Rewriter, WantedName};
-use super::tables::{Listed, file_name};
+use super::tables::file_name;
+use super::{hide_lookups, literal};
 
 impl Rewriter<'_> {
     pub fn table(&mut self, node: NodeId) {
@@ -30,7 +30,10 @@ impl Rewriter<'_> {
         };
         let name = Span::new(first.start, last.end);
         let text = String::from_utf8_lossy(name.of(self.sql)).into_owned();
-        let select = format!("SELECT * FROM {text} WHERE {condition}");
+        let select = format!(
+            "SELECT {} FROM {text} WHERE {condition}",
+            self.items_of(id).unwrap_or("*".to_owned())
+        );
         let start = self.tree.span(node).start;
         if start < name.start {
             // The statement has the form `TABLE information_schema.tables`.
@@ -45,22 +48,42 @@ impl Rewriter<'_> {
         self.edits.replace(name, derived);
     }
 
-    /// The WHERE condition that hides the other shards' rows in this table.
+    /// The WHERE condition that hides the rows of other shards and of lookup tables. `None` if the table needs none.
     fn condition(&self, id: TableId) -> Option<String> {
-        let listed = self.replaced(id)?;
+        let listed = self.listed(self.names.table(id).source)?;
         let hidden = if listed.is_of_file {
             self.place.hidden_list(file_name)
         } else {
             self.place.hidden_list(str::to_owned)
         };
-        Some(format!("{} NOT IN {hidden}", listed.owner))
+        let is_whole = self.place.hidden().next().is_none() || self.is_fixed(id, listed.owner);
+        let shards = (!is_whole).then(|| format!("{} NOT IN {hidden}", listed.owner));
+        let lookups = hide_lookups(self.sql, "TABLE_NAME")
+            .filter(|_| self.place.has_lookups && listed.lists_tables());
+        let all = shards
+            .into_iter()
+            .chain(lookups)
+            .reduce(|one, other| format!("{one} AND {other}"));
+        all.or_else(|| self.items_of(id).map(|_| "TRUE".to_owned()))
     }
 
-    /// The `information_schema` table that `id` refers to, if it must be filtered to hide other shards.
-    fn replaced(&self, id: TableId) -> Option<&'static Listed> {
+    /// The columns of `information_schema.tables`, with the next ids of sharded tables. `None` if it is not needed.
+    fn items_of(&self, id: TableId) -> Option<String> {
         let listed = self.listed(self.names.table(id).source)?;
-        let is_whole = self.place.hidden().next().is_none() || self.is_fixed(id, listed.owner);
-        (!is_whole).then_some(listed)
+        (listed.name == "TABLES" && !self.place.next_ids.is_empty()).then_some(())?;
+        let schema = literal(self.place.schema);
+        let cases = self.place.next_ids.iter().map(|(table, id)| {
+            format!(
+                " WHEN TABLE_SCHEMA = {schema} AND TABLE_NAME = {} THEN {id}",
+                literal(table)
+            )
+        });
+        Some(format!(
+            "TABLE_CATALOG, TABLE_SCHEMA, TABLE_NAME, TABLE_TYPE, ENGINE, VERSION, ROW_FORMAT, TABLE_ROWS, AVG_ROW_LENGTH, \
+             DATA_LENGTH, MAX_DATA_LENGTH, INDEX_LENGTH, DATA_FREE, CAST(CASE{} ELSE `AUTO_INCREMENT` END AS UNSIGNED) AS `AUTO_INCREMENT`, \
+             CREATE_TIME, UPDATE_TIME, CHECK_TIME, TABLE_COLLATION, CHECKSUM, CREATE_OPTIONS, TABLE_COMMENT",
+            String::from_iter(cases)
+        ))
     }
 
     /// Whether the query already restricts this table to specific schemas.
@@ -139,7 +162,7 @@ impl Rewriter<'_> {
         let Source::Stored { name, .. } = table.source else {
             return None;
         };
-        let is_replaced = table.alias.is_none() && self.replaced(id).is_some();
+        let is_replaced = table.alias.is_none() && self.condition(id).is_some();
         is_replaced.then(|| name.name_of(self.sql).into_owned())
     }
 }

@@ -84,6 +84,13 @@ impl Listed {
         TABLES.iter().find(is_it)
     }
 
+    /// Whether it has a row for every table, with the column TABLE_NAME.
+    pub fn lists_tables(&self) -> bool {
+        const ALL: &str = "TABLES TABLES_EXTENSIONS COLUMNS COLUMNS_EXTENSIONS STATISTICS KEY_COLUMN_USAGE TABLE_CONSTRAINTS \
+                           TABLE_CONSTRAINTS_EXTENSIONS PARTITIONS";
+        ALL.split(' ').any(|it| it == self.name)
+    }
+
     pub fn names_schema(&self, column: &[u8]) -> bool {
         let is_it = |it: &&str| it.as_bytes().eq_ignore_ascii_case(column);
         self.columns.iter().any(is_it)

@@ -2,6 +2,7 @@
 
 pub mod column;
 pub mod details;
+mod key_scope;
 pub mod keys;
 pub mod sequence;
 
@@ -178,6 +179,11 @@ pub trait Catalog {
 
     /// Whether a write takes shared locks on the rows that its queries read. It takes none below REPEATABLE READ.
     fn locks_sources(&self) -> bool {
+        true
+    }
+
+    /// Whether `foreign_key_checks` is on.
+    fn checks_foreign_keys(&self) -> bool {
         true
     }
 

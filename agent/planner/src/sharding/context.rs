@@ -47,12 +47,21 @@ pub fn with_context(
     if let Some(question) = questions.open() {
         return Ok(Plan::of(Route::Ask(question)));
     }
-    let route = match (found?, questions.last_steps.take()) {
+    let last = [questions.key_steps.take(), questions.last_steps.take()].concat();
+    let mut route = match (found?, last) {
         (route, last) if last.is_empty() => route,
         (route, last) => Route::Steps([route.into_steps()?, last].concat()),
     };
+    for part in route
+        .parts_mut()
+        .into_iter()
+        .filter(|_| questions.skips_key_checks.get())
+    {
+        part.skip_key_checks(options);
+    }
     Ok(Plan {
         route,
+        relies_on_locks: questions.relies_on_locks.get(),
         fetches: fetches.into_inner(),
         new_ids: questions.new_ids.take(),
         has_sequence: questions.has_sequence.get(),
@@ -179,6 +188,21 @@ impl Statement<'_> {
 
     pub fn is_insert(&self) -> bool {
         matches!(self.kind(), NodeKind::Insert { .. })
+    }
+
+    /// Whether a value that does not fit its column is an error.
+    pub fn is_strict(&self) -> bool {
+        self.catalog.is_strict() && !self.ignores()
+    }
+
+    /// Whether the statement is a write with IGNORE.
+    pub fn ignores(&self) -> bool {
+        matches!(
+            self.kind(),
+            NodeKind::Insert { ignore: true, .. }
+                | NodeKind::Update { ignore: true }
+                | NodeKind::Delete { ignore: true }
+        )
     }
 
     /// The name of a column, without its table. None: the node is something else.

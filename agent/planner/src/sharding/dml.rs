@@ -4,7 +4,6 @@ pub mod by_key;
 pub mod column_values;
 pub mod computed_values;
 pub mod enum_errors;
-pub mod explicit_ids;
 pub mod in_place;
 pub mod insert;
 pub mod insert_batches;

@@ -10,6 +10,8 @@ mod found_rows;
 mod insert;
 mod insert_in_shards;
 mod insert_select;
+mod keys_of_change;
+mod keys_of_insert;
 mod lookup_writes;
 mod move_rows;
 pub mod pass;
@@ -62,20 +64,25 @@ pub const PASSES: &[Pass] = &[
     pass("insert_at_source", Insert(reference_tables::insert_at_source)),
     pass("reference_defaults", Values(reference_tables::defaults)),
     pass("reference_values", Values(reference_tables::values)).with(&[Once]),
+    pass("key_defaults", Values(keys_of_insert::defaults)),
+    pass("key_values", Values(keys_of_insert::values)).with(&[Once]),
+    pass("key_checks_off", Values(keys_of_insert::checks_off)),
+    pass("unique_keys", Values(duplicate_key::unique_keys)),
+    // Lock lookup values before searching for conflicts. SQL rewritten by `vindex_values` has been searched already.
+    pass("lock_lookups", Values(duplicate_key::lock_lookups)).with(&[NotAfter("vindex_values")]),
+    pass("conflicts", Values(duplicate_key::conflicts)),
+    pass("insert_keys", Values(keys_of_insert::check)),
     pass("insert_in_copies", Values(reference_tables::insert_in_copies)),
     pass("pinned_insert", Insert(insert::pinned)),
     pass("insert_clock", Insert(insert_select::clock)),
     pass("insert_in_shards", Insert(insert_in_shards::run)),
     pass("insert_select", Insert(insert_select::run)),
-    pass("unique_keys", Values(duplicate_key::unique_keys)),
-    // Lock lookup values before searching for conflicts. SQL rewritten by `vindex_values` has been searched already.
-    pass("lock_lookups", Values(duplicate_key::lock_lookups)).with(&[NotAfter("vindex_values")]),
-    pass("conflicts", Values(duplicate_key::conflicts)),
     pass("vindex_values", Values(insert::vindex_values)).with(&[Once, NotAfter("unique_keys")]),
     pass("insert_rows", Values(insert::by_rows)),
 
     pass("follow_ids", Change(sequence::follow_update)),
     pass("change_at_source", Change(reference_tables::change_at_source)),
+    pass("change_keys", Change(keys_of_change::run)).with(&[Once]),
     pass("reference_rows", Change(reference_tables::by_key)).with(&[Once]),
     pass("change_in_copies", Change(reference_tables::change_in_copies)),
     pass("several_tables", Change(update_delete::several_tables)),

@@ -4,6 +4,8 @@ pub mod answer_key;
 mod details;
 pub mod encoding;
 pub mod entries;
+pub mod key_hint;
+pub mod key_steps;
 pub mod merged;
 pub mod probe;
 pub mod query;
@@ -14,7 +16,9 @@ pub mod types;
 use vt_sql::splice::Text;
 
 use self::entries::Entries;
+use self::key_steps::{Cascade, UniqueCheck};
 use self::merged::Merged;
+use self::query::Query;
 pub use self::question::{Answer, Answers, Question};
 use self::shipment::{NO_ROWS, Shipment};
 use crate::sharding::catalog::column::Column;
@@ -147,6 +151,11 @@ impl Route {
         matches!(self, Route::Steps(steps) if steps.iter().any(|it| it.inserts_one))
     }
 
+    /// Whether two such writes of the same unique value may deadlock, where one server would make the second wait.
+    pub fn may_deadlock(&self) -> bool {
+        matches!(self, Route::Steps(steps) if steps.iter().any(|it| matches!(it.what, StepKind::Unique(_))))
+    }
+
     /// The value of `FOUND_ROWS()` after `read` rows were read.
     pub fn found_rows(&self, read: u64) -> u64 {
         match self {
@@ -200,6 +209,8 @@ pub struct WriteStep {
     pub inserts_one: bool,
     /// Whether the step is an INSERT that only validates its row and fires its triggers, and then meets a duplicate.
     pub meets_duplicate: bool,
+    /// For a write to a lookup table: the owner's unique key, as `table.key`, which error 1062 is to name.
+    pub key_name: Option<String>,
 }
 
 impl WriteStep {
@@ -210,6 +221,7 @@ impl WriteStep {
             twice: false,
             inserts_one: false,
             meets_duplicate: false,
+            key_name: None,
         }
     }
 }
@@ -235,6 +247,13 @@ pub enum StepKind {
         keyspace: String,
         table: Vec<u8>,
     },
+    Unique(Box<UniqueCheck>),
+    Cascade(Cascade),
+    /// Fail with this error if the query returns a row.
+    Forbid(Box<(Query, Refusal)>),
+    Fail(Refusal),
+    /// Report this error as a warning, as MySQL does for a row that IGNORE skips.
+    Warn(Refusal),
 }
 
 /// A statement's route, with the rows that must be fetched before it runs.
@@ -248,6 +267,8 @@ pub struct Plan {
     pub has_sequence: bool,
     /// Whether this is a write that may store the current time.
     pub reads_clock: bool,
+    /// Whether a foreign key relies on rows that the write only locks. Their servers must then confirm the commit too.
+    pub relies_on_locks: bool,
     pub scatter: Scatter,
     /// Set if the query joins only a table's first rows, and so is correct only if it returns this many rows. Otherwise
     /// it is planned again, with the actual count in [`Answers::returned`].
@@ -281,6 +302,7 @@ impl Plan {
             new_ids: None,
             has_sequence: false,
             reads_clock: false,
+            relies_on_locks: false,
             scatter: Scatter::default(),
             rows_expected: None,
             answers: Answers::default(),

@@ -86,6 +86,14 @@ pub enum Refusal {
         "Duplicate entry, inserted by another session at the same time; run the statement again"
     )]
     Overtaken,
+    #[error("Duplicate entry '{value}' for key '{key}'")]
+    Duplicate { value: String, key: String },
+    #[error("Cannot add or update a child row: a foreign key constraint fails ({0})")]
+    NoParent(String),
+    #[error("Cannot delete or update a parent row: a foreign key constraint fails ({0})")]
+    HasChildren(String),
+    #[error("Foreign key cascade delete/update exceeds max depth of 15.")]
+    CascadeTooDeep,
     /// Planning stopped at an unanswered question, which [`crate::sharding::route()`] returns instead of this error.
     #[error("Internal error: the planner is still waiting for the result of one of its queries")]
     Unanswered,
@@ -97,9 +105,6 @@ impl Refusal {
     /// The refusal for a kind of statement that sharded keyspaces do not support, if `kind` is one.
     pub fn of_kind(kind: &Kind) -> Option<Self> {
         let what = match kind {
-            Kind::Call => {
-                "CALL, because a procedure sees only one shard; send its statements from the application"
-            }
             Kind::Xa => "XA transactions; use START TRANSACTION",
             Kind::Handler => "HANDLER; use SELECT",
             Kind::LockTables => {
@@ -108,6 +113,17 @@ impl Refusal {
             _ => return None,
         };
         Some(Refusal::Construct(what.to_owned()))
+    }
+
+    /// Whether this is the error of a key. Applications parse those, so their text must be exactly MySQL's.
+    pub fn is_mysqls(&self) -> bool {
+        matches!(
+            self,
+            Refusal::Duplicate { .. }
+                | Refusal::NoParent(_)
+                | Refusal::HasChildren(_)
+                | Refusal::CascadeTooDeep
+        )
     }
 
     /// MySQL's error number.
@@ -121,7 +137,10 @@ impl Refusal {
             | Refusal::NoPlace { .. }
             | Refusal::Scatter(_)
             | Refusal::KeyChange(_) => 1235,
-            Refusal::Overtaken => 1062,
+            Refusal::Overtaken | Refusal::Duplicate { .. } => 1062,
+            Refusal::HasChildren(_) => 1451,
+            Refusal::NoParent(_) => 1452,
+            Refusal::CascadeTooDeep => 3008,
             Refusal::KeyTooLong(_) => 1406,
             Refusal::OutOfRange { .. } => 1264,
             Refusal::ReadsTarget(_) => 1093,
@@ -143,11 +162,17 @@ impl Refusal {
             Refusal::Unrouted(_) | Refusal::UnknownTable { .. } | Refusal::StrayRows { .. } => {
                 b"42S02"
             }
-            Refusal::NullKey(_) | Refusal::NullLookup { .. } | Refusal::Overtaken => b"23000",
+            Refusal::NullKey(_)
+            | Refusal::NullLookup { .. }
+            | Refusal::Overtaken
+            | Refusal::Duplicate { .. }
+            | Refusal::HasChildren(_)
+            | Refusal::NoParent(_) => b"23000",
             Refusal::ColumnCount(_) => b"21S01",
             Refusal::KeyTooLong(_) => b"22001",
             Refusal::OutOfRange { .. } => b"22003",
             Refusal::ReadsTarget(_)
+            | Refusal::CascadeTooDeep
             | Refusal::Unanswered
             | Refusal::Confused
             | Refusal::NoMemory { .. } => b"HY000",

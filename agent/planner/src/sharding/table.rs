@@ -14,7 +14,10 @@ use vt_sql::{
         names::{ColumnName, Fact, Source, TableId},
     },
 };
-use vt_vschema::{CompiledTable, TableKind, vindex::Destination};
+use vt_vschema::{
+    CompiledTable, TableKind,
+    vindex::{Destination, KeyspaceId},
+};
 
 use self::reduction::Reduction;
 use crate::sharding::catalog::column::Column;
@@ -48,8 +51,7 @@ pub struct RoutedTable<'a> {
 impl RoutedTable<'_> {
     /// The columns of its primary vindex, if it has one.
     pub fn sharding_columns(&self) -> &[String] {
-        let primary = self.table.and_then(|it| it.primary());
-        primary.map_or(&[], |it| &it.columns)
+        self.table.map_or(&[], CompiledTable::sharding_columns)
     }
 
     pub fn columns<'a>(&self, statement: &Statement<'a>) -> &'a [Column] {
@@ -346,6 +348,14 @@ pub fn owners(used: &RoutedTable<'_>, destination: Destination) -> Vec<usize> {
             (used.keyspace.owners)(&from, to)
         }
         Destination::None => Vec::new(),
+    }
+}
+
+/// The shard of a row with this keyspace id.
+pub fn shard_of(used: &RoutedTable<'_>, id: KeyspaceId) -> Result<usize, Refusal> {
+    match owners(used, Destination::One(id))[..] {
+        [shard] => Ok(shard),
+        _ => Err(Refusal::NoKey(used.sharding_columns().join(", "))),
     }
 }
 

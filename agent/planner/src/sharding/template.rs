@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use vt_sql::{
     IgnoreCase, LexOptions, Lexer, Span, TokenKind,
+    builtin::is_builtin,
     splice::push_quoted,
     string_value,
     syntax::{Literal, Modes, NodeId, NodeKind, Tree, names::Value as Told},
@@ -19,7 +20,10 @@ use crate::sharding::catalog::sequence::Sequence;
 use crate::sharding::catalog::{Catalog, Keyspace};
 use crate::sharding::context::{Statement, inspect};
 use crate::sharding::dml::insert_rows::{self, InsertRows};
+use crate::sharding::keys::duties::{Duties, Event};
+use crate::sharding::keys::related::KeyedTable;
 use crate::sharding::plan::Part;
+use crate::sharding::sql::key_checks;
 use crate::sharding::table::{RoutedTable, facts, path, stored};
 
 /// Longer statements are planned each time.
@@ -100,7 +104,7 @@ pub struct Template {
     column: Column,
     /// For an INSERT, the sequence that fills the column. A value of 0 requests a generated id.
     sequence: Option<Sequence>,
-    /// Whether this is an INSERT whose plan may depend on the table's unique keys.
+    /// Whether this is a write, whose plan depends on the table's keys.
     needs_keys: bool,
     vindex: Arc<Vindex>,
     table: Vec<u8>,
@@ -143,6 +147,9 @@ impl Template {
         if names.tables.len() != 1 || table.is_narrowed || changes_keys(statement, table, vschema) {
             return None;
         }
+        if has_key_duties(statement, table) || calls_stored_function(statement) {
+            return None;
+        }
         let decides = literal(tree, deciding(statement, table, column)?, skeleton)?;
         let name = path(statement, names.table(table.id).node);
         let segment = skeleton
@@ -159,11 +166,8 @@ impl Template {
                 .sequence(statement)
                 .filter(|_| is_insert)
                 .map(|it| it.0),
-            needs_keys: is_insert
-                && statement
-                    .catalog
-                    .keys(table.keyspace.name, &table.name)
-                    .is_some(),
+            needs_keys: statement.kind() != NodeKind::Query
+                && KeyedTable::of(statement, table).is_some(),
             vindex: Arc::clone(&primary.vindex),
             table: table.name.clone(),
             segment,
@@ -337,4 +341,40 @@ fn changes_keys(statement: &Statement<'_>, used: &RoutedTable<'_>, table: &Compi
         },
         _ => true,
     }
+}
+
+/// Whether the router may have to enforce keys for such a statement, with other literals or in another session.
+fn has_key_duties(statement: &Statement<'_>, used: &RoutedTable<'_>) -> bool {
+    let Some(table) = KeyedTable::of(statement, used) else {
+        return false;
+    };
+    let events = match statement.kind() {
+        NodeKind::Query => return false,
+        NodeKind::Insert { .. } => {
+            let changes = statement
+                .tree
+                .items(statement.tree.root(), NodeKind::OnDuplicate);
+            let names =
+                changes.filter_map(|it| statement.column_name(statement.tree.children(it).next()?));
+            let names = Vec::from_iter(names.map(|it| String::from_utf8_lossy(&it).into_owned()));
+            vec![Event::Insert, Event::Update(names)]
+        }
+        _ => vec![Event::of(statement, used)],
+    };
+    let has_keys = table
+        .keys()
+        .is_ok_and(|it| !it.foreign.is_empty() || !it.referencing.is_empty());
+    let has_duties = |it: &Event| !Duties::of(&table, it).is_ok_and(|it| it.is_empty());
+    has_keys && !key_checks::are_on(statement) || events.iter().any(has_duties)
+}
+
+/// The router checks such a function each time, because it may use tables.
+fn calls_stored_function(statement: &Statement<'_>) -> bool {
+    let tree = statement.tree;
+    let calls = tree
+        .descendants(tree.root())
+        .filter(|it| matches!(tree.kind(*it), NodeKind::Call { .. }));
+    calls
+        .filter_map(|it| tree.children(it).next())
+        .any(|name| !is_builtin(statement.text(name)))
 }

@@ -73,6 +73,11 @@ fn route(sql: &[u8], plan: &Plan, sets: &dyn Fn(usize) -> String) -> Operator {
                 StepKind::Lookup(sql) => asking("LookupAhead", sql),
                 StepKind::Leave(it) => asking("DeleteAfterCommit", it.vindex.as_bytes()),
                 StepKind::TakeOver { old: it, .. } => asking("TakeOver", it.vindex.as_bytes()),
+                StepKind::Unique(it) => asking("CheckUniqueKey", it.search.key.as_bytes()),
+                StepKind::Cascade(it) => asking("Cascade", &it.sql),
+                StepKind::Forbid(it) => asking("CheckChildren", &it.0.sql),
+                StepKind::Fail(error) => asking("Fail", error.to_string().as_bytes()),
+                StepKind::Warn(error) => asking("Warn", error.to_string().as_bytes()),
                 StepKind::RaiseSequence { sequence, .. } => {
                     asking("RaiseSequence", &sequence.table)
                 }

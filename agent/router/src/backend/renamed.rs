@@ -1,6 +1,7 @@
-//! Replaces the schema names of shards with the keyspace name in a buffered result.
+//! Makes a shard's buffered result look like that of its keyspace, mainly by replacing the schema name.
 
-use vt_planner::metadata::Renames;
+use vt_planner::metadata::{NextIds, Renames, with_next_id};
+use vt_vschema::OWN_LOOKUP_SUFFIX;
 use vt_wire::packet::{HEADER_LENGTH, Header, put_packet};
 use vt_wire::reader::put_lenenc_bytes;
 use vt_wire::response::{EOF_BYTE, ERR_BYTE, ErrPacket};
@@ -48,6 +49,53 @@ pub fn renamed(answer: &[u8], renames: &Renames, is_binary: bool) -> Result<Vec<
         put_packet(&mut out, sequence, &changed);
     }
     Ok(out)
+}
+
+/// Removes from the result of SHOW TABLES the lookup tables that routers keep.
+pub fn without_lookup_tables(answer: &[u8], is_binary: bool) -> Vec<u8> {
+    let is_hidden = |payload: &[u8]| {
+        // A binary row begins with a zero and a byte for NULL. A column definition begins with `def`.
+        let fields = payload
+            .get(if is_binary { 2 } else { 0 }..)
+            .unwrap_or_default();
+        let name = PayloadReader::new(fields)
+            .lenenc_bytes()
+            .unwrap_or_default();
+        payload.first() != Some(&EOF_BYTE) && name.ends_with(OWN_LOOKUP_SUFFIX.as_bytes())
+    };
+    let (mut out, mut removed) = (Vec::with_capacity(answer.len()), 0_u8);
+    for (sequence, payload) in packets(answer) {
+        if is_hidden(payload) {
+            removed = removed.wrapping_add(1);
+        } else {
+            put_packet(&mut out, sequence.wrapping_sub(removed), payload);
+        }
+    }
+    out
+}
+
+/// Corrects the next id in the result of SHOW CREATE TABLE.
+pub fn with_next_ids(answer: &[u8], ids: &NextIds, is_binary: bool) -> Vec<u8> {
+    let corrected = |payload: &[u8]| {
+        let (head, fields) = payload.split_at_checked(if is_binary { 2 } else { 0 })?;
+        let (mut reader, mut row) = (PayloadReader::new(fields), head.to_vec());
+        let (table, definition) = (reader.lenenc_bytes().ok()?, reader.lenenc_bytes().ok()?);
+        put_lenenc_bytes(&mut row, table);
+        put_lenenc_bytes(
+            &mut row,
+            &with_next_id(definition, *ids.get(str::from_utf8(table).ok()?)?)?,
+        );
+        Some(row)
+    };
+    let mut out = Vec::with_capacity(answer.len());
+    for (sequence, payload) in packets(answer) {
+        put_packet(
+            &mut out,
+            sequence,
+            corrected(payload).as_deref().unwrap_or(payload),
+        );
+    }
+    out
 }
 
 /// With DEPRECATE_EOF, rows end with an OK packet whose first byte is 0xFE. Only a 16 MiB row could start so too.

@@ -273,10 +273,37 @@ pub fn release(worker: &Worker, state: &mut State) {
     if !connection.is_at_boundary() || state.pins.xa == Xa::Prepared {
         return;
     }
+    // After a deadlock in an XA transaction, even a reset connection answers error 1614 to every later transaction.
+    if state
+        .xid()
+        .map_or(state.pins.xa != Xa::None, |_| state.may_have_ended)
+    {
+        return;
+    }
     let pool = Rc::clone(&worker.pool);
     let collation = state.common.collation;
     tokio::task::spawn_local(async move {
         if align::reset(&mut connection, collation).await.is_ok() {
+            pool.put_back(&place.bucket, connection);
+        }
+    });
+}
+
+/// Like `release`, for a connection that has only run the router's own queries. A ROLLBACK costs less than a reset.
+pub fn release_after_reads(worker: &Worker, state: &mut State) {
+    let is_plain = |it: &mut Lease| {
+        it.connection.is_at_boundary() && it.connection.deferred.statements.is_empty()
+    };
+    let Some(Lease {
+        mut connection,
+        place,
+    }) = state.lease.take_if(is_plain)
+    else {
+        return release(worker, state);
+    };
+    let pool = Rc::clone(&worker.pool);
+    tokio::task::spawn_local(async move {
+        if align::roll_back(&mut connection).await.is_ok() {
             pool.put_back(&place.bucket, connection);
         }
     });

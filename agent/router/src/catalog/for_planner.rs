@@ -9,12 +9,6 @@ use vt_sql::ddl::NameCase;
 
 use super::StatementCatalog;
 
-/// An empty key list for temporary tables. Their real keys are not read: plans for one shard need none.
-const NO_KEYS: &Keys = &Keys {
-    unique: Vec::new(),
-    is_referenced: false,
-};
-
 impl StatementCatalog {
     fn temporary(&self, keyspace: &str, table: &[u8]) -> Option<&[Column]> {
         let table = &*self.spelling(keyspace, table);
@@ -71,8 +65,9 @@ impl Catalog for StatementCatalog {
                 .keys
                 .as_deref()
         };
+        // A temporary table is in one shard, and has no foreign keys.
         self.temporary(keyspace, table)
-            .map(|_| NO_KEYS)
+            .map(|_| Keys::NONE)
             .or_else(stored)
     }
 
@@ -103,6 +98,10 @@ impl Catalog for StatementCatalog {
 
     fn id_spacing(&self) -> IdSpacing {
         self.id_spacing
+    }
+
+    fn checks_foreign_keys(&self) -> bool {
+        !self.skips_key_checks
     }
 
     fn is_strict(&self) -> bool {

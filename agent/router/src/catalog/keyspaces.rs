@@ -5,6 +5,7 @@ use std::cell::OnceCell;
 use std::collections::BTreeSet;
 use std::rc::Rc;
 
+use vt_planner::ddl::Programs;
 use vt_planner::sharding::Shard;
 use vt_proto::routing::RoutingSnapshot;
 use vt_vschema::CompiledKeyspace;
@@ -20,12 +21,19 @@ pub struct Home<'a> {
     pub names: &'a Rc<Names>,
 }
 
-pub type FunctionNames = Rc<BTreeSet<String>>;
+/// The stored programs of a keyspace.
+pub struct Routines {
+    pub programs: Programs,
+    /// The functions that use tables, and those that use the session's state, in lower case.
+    pub with_tables: BTreeSet<String>,
+    pub of_session: BTreeSet<String>,
+}
 
 impl StatementCatalog {
-    /// The cache of the session keyspace's stored functions that cannot run in just any shard.
-    pub fn unusable_functions(&self) -> Option<&OnceCell<FunctionNames>> {
-        Some(&self.own.as_ref()?.unusable_functions)
+    /// The statement's only keyspace, or else the session's, with the cache of its stored programs.
+    pub fn routines(&self) -> Option<(&str, &OnceCell<Rc<Routines>>)> {
+        let known = self.only().or(self.own.as_deref())?;
+        Some((known.route.name.as_str(), &known.routines))
     }
 
     /// The keyspace in whose cache the statement's plan is kept. `None` if the statement uses several keyspaces.

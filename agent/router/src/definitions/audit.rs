@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use vt_planner::ddl::{Proof, TableFacts, check_entry};
+use vt_planner::ddl::{Proof, TableFacts, check_entry, unenforceable_keys};
 use vt_planner::sharding::{ColumnKind, Shard};
 use vt_proto::wire::TableProblem;
 use vt_sql::{
@@ -37,15 +37,23 @@ impl Inspector<'_> {
         {
             let facts = self.facts(name).await?;
             // A missing table is no error, because it may be dropped during the audit.
-            let hidden = if_table_exists(self.hidden_rows(vschema, &facts, entry).await)?.flatten();
+            let hidden = if_table_exists(self.hidden_rows(&facts, entry).await)?.flatten();
             let doubled = if_table_exists(self.doubled_id(&facts, entry).await)?.flatten();
             for (message, has_doubled_ids) in [(hidden, false), (doubled, true)] {
                 problems.extend(message.map(|message| TableProblem {
                     table: facts.name(),
                     message,
                     has_doubled_ids,
+                    is_unenforced_key: false,
                 }));
             }
+            let unenforced = unenforceable_keys(&facts, &self.keys(name).await?, vschema);
+            problems.extend(unenforced.into_iter().map(|message| TableProblem {
+                table: facts.name(),
+                message,
+                has_doubled_ids: false,
+                is_unenforced_key: true,
+            }));
             if problems.len() >= PROBLEMS_MAX {
                 break;
             }
@@ -56,11 +64,10 @@ impl Inspector<'_> {
     /// The reason why the table's vschema entry would be refused if it were new, if there is one.
     async fn hidden_rows(
         &self,
-        vschema: &CompiledKeyspace,
         facts: &TableFacts,
         entry: &CompiledTable,
     ) -> Result<Option<String>, Failure> {
-        let proofs = match check_entry(vschema, facts, None, entry) {
+        let proofs = match check_entry(facts, None, entry) {
             Ok(proofs) => proofs,
             Err(reason) => return Ok(Some(reason)),
         };

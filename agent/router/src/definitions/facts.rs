@@ -3,9 +3,7 @@
 use std::collections::BTreeSet;
 
 use vt_interpreter::Row;
-use vt_planner::ddl::{
-    Cascade, Changes, TableFacts, UniqueCheck, altered_lookup_table, unenforced_keys,
-};
+use vt_planner::ddl::{Cascade, Changes, TableFacts, UniqueCheck, altered_lookup_table};
 use vt_planner::sharding::{Catalog, Column, Details, Keys, Keyspace, NEUTRAL_SCHEMA, Part, Shard};
 use vt_sql::ddl::NameCase;
 use vt_sql::value::hex;
@@ -64,6 +62,14 @@ impl<'a> Inspector<'a> {
 
     pub(super) fn keyspace(&self) -> Keyspace<'_> {
         self.catalog.keyspace(None).expect("`new` has found it")
+    }
+
+    /// A shard whose replica set serves, if there is one.
+    pub(super) fn any_shard(&self) -> &Shard {
+        let snapshot = self.account.worker.topology.load();
+        self.catalog
+            .any_shard(self.keyspace().name, &snapshot)
+            .unwrap_or(&self.first)
     }
 
     pub(super) fn has_several_shards(&self) -> bool {
@@ -141,7 +147,7 @@ impl<'a> Inspector<'a> {
         Ok(found)
     }
 
-    async fn columns(&self, table: &[u8]) -> Result<TableFacts, Failure> {
+    pub async fn columns(&self, table: &[u8]) -> Result<TableFacts, Failure> {
         let rows = self
             .catalog_at(&self.first, Column::query(&self.first.schema, table))
             .await?;
@@ -185,7 +191,10 @@ impl<'a> Inspector<'a> {
             .account
             .catalog_rows(&Details::triggers(&self.first, table))
             .await?;
-        facts.triggers = triggers.into_iter().flatten().flatten().collect();
+        facts.triggers = triggers
+            .into_iter()
+            .filter_map(|it| it.into_iter().next()?)
+            .collect();
         for part in Details::filled_shards(self.keyspace().shards, 0, table) {
             // Treat a missing table as empty: an interrupted CREATE, DROP or RENAME may leave it in only some shards.
             let rows = if_table_exists(self.account.table_rows(self.keyspace().name, &part).await)?
@@ -218,19 +227,6 @@ impl<'a> Inspector<'a> {
         Ok(all)
     }
 
-    /// A warning for each unique key of the table that holds only within a shard.
-    pub async fn unenforced_keys(
-        &self,
-        table: &[u8],
-        entry: &CompiledTable,
-    ) -> Result<Vec<String>, Failure> {
-        if !self.has_several_shards() {
-            return Ok(Vec::new());
-        }
-        let keys = self.keys(table).await?;
-        Ok(unenforced_keys(&self.columns(table).await?, entry, &keys))
-    }
-
     /// The checks of a table's unique keys that no shard can make alone.
     pub async fn unique_checks(
         &self,
@@ -245,16 +241,9 @@ impl<'a> Inspector<'a> {
         })
     }
 
-    pub(super) async fn keys(&self, table: &[u8]) -> Result<Keys, Failure> {
-        let rows = self
-            .catalog_at(&self.first, Keys::query(&self.first.schema, table))
-            .await?;
-        let pairs = rows
-            .into_iter()
-            .filter_map(|row| <[_; 2]>::try_from(row).ok());
-        Ok(Keys::of_rows(
-            pairs.map(|[name, column]| (text(name), text(column))),
-        ))
+    pub async fn keys(&self, table: &[u8]) -> Result<Keys, Failure> {
+        let query = Keys::query(&self.first.schema, table);
+        Ok(Keys::of_catalog(self.catalog_at(&self.first, query).await?))
     }
 
     /// Removes from `order` the shards that have already run the ALTER, which would add its unnamed keys twice.

@@ -8,7 +8,7 @@ use vt_planner::ddl::{Changes, KeyValue, TableFacts, UniqueCheck, Verb, check_re
 use vt_planner::sharding::ColumnKind;
 use vt_proto::workflow::DUPLICATE_MARK;
 use vt_sql::{LexOptions, ddl::Divergence, splice::quoted_name};
-use vt_vschema::{CompiledKeyspace, TableKind};
+use vt_vschema::{CompiledKeyspace, CompiledTable, TableKind};
 
 use super::{Inspector, refusal};
 use crate::backend::Failure;
@@ -95,6 +95,10 @@ impl Inspector<'_> {
             .tables
             .first()
             .filter(|_| changes.verb == Verb::AlterTable);
+        if let Some(name) = name.filter(|_| self.has_several_shards()) {
+            self.check_foreign_keys(&changes, name, vschema, is_copy)
+                .await?;
+        }
         let Some((name, entry)) = name.and_then(|it| Some((it, vschema.table(it)?))) else {
             return Ok(warnings);
         };
@@ -127,6 +131,39 @@ impl Inspector<'_> {
             }
         }
         Ok(warnings)
+    }
+
+    /// Refuses an ALTER for which MySQL would look for the parents of rows in their own shard only. It does so for a
+    /// new key, and whenever it copies the table. A workflow's copy checks only new keys.
+    async fn check_foreign_keys(
+        &self,
+        changes: &Changes,
+        table: &[u8],
+        vschema: &CompiledKeyspace,
+        is_copy: bool,
+    ) -> Result<(), Failure> {
+        let mut keys = changes.foreign_keys();
+        if !is_copy && changes.may_copy_rows() {
+            keys.extend(self.keys(table).await?.foreign);
+        }
+        let entry = |name: &str| {
+            vschema
+                .table(name.as_bytes())
+                .unwrap_or(CompiledTable::unlisted())
+        };
+        match keys
+            .iter()
+            .find(|it| it.spans_shards(entry(&it.child), entry(&it.parent)))
+        {
+            Some(key) if !self.facts(table).await?.filled_shards.is_empty() => {
+                Err(refusal(format!(
+                    "the foreign key from {} to {} spans shards, so only a router can check its rows; send the ALTER with `vtctl sql`, \
+                 after SET @@ddl_strategy = 'direct'",
+                    key.child, key.parent
+                )))
+            }
+            _ => Ok(()),
+        }
     }
 
     /// Whether two rows have the same key hash. `None` if the table is too large to tell.

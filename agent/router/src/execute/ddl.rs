@@ -2,6 +2,7 @@
 //! tables.
 
 mod in_shards;
+mod keys;
 mod lookups;
 mod tables;
 mod temporary;
@@ -13,7 +14,7 @@ use vt_interpreter::Changes;
 use vt_planner::ddl::Definition;
 use vt_planner::sharding::Refusal;
 use vt_sql::{Kind, Lexer, Show, Traits};
-use vt_vschema::TableKind;
+use vt_vschema::{OWN_LOOKUP_SUFFIX, TableKind};
 use vt_wire::error_code::{ErrorCode, UNKNOWN_ERROR};
 use vt_wire::result_set::TextResult;
 
@@ -237,9 +238,11 @@ impl DdlRun<'_, '_> {
         let (ddl, mut sum) = (self.ddl, TextResult::default());
         for text in &ddl.statements {
             let mut result = self.executor.result_of(text).await?;
-            result
-                .rows
-                .retain(|it| it.first().and_then(Option::as_deref) != Some(COUNTER_TABLE));
+            result.rows.retain(|it| {
+                !it.first()
+                    .and_then(Option::as_deref)
+                    .is_some_and(is_routers_table)
+            });
             for field in result.rows.iter_mut().flatten().flatten() {
                 if let Some(renamed) = ddl.names.renames.apply(field) {
                     *field = renamed;
@@ -257,6 +260,11 @@ impl DdlRun<'_, '_> {
         sum.put(&mut answer, 1, state.status, state.common.capabilities);
         Ok(answer)
     }
+}
+
+/// Whether routers keep this table for themselves.
+pub(super) fn is_routers_table(name: &[u8]) -> bool {
+    name == COUNTER_TABLE || name.ends_with(OWN_LOOKUP_SUFFIX.as_bytes())
 }
 
 /// Builds a warning that the router itself raises.

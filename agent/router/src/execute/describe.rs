@@ -46,8 +46,12 @@ impl Describer<'_, '_> {
         let assignment = variables::as_query(&analysis.first, sql)
             .filter(|_| analysis.visibility != Visibility::Nothing);
         let sql = assignment.as_deref().unwrap_or(sql);
-        if analysis.traits.contains(Traits::STORED_FUNCTION) && catalog.chosen.is_none() {
-            Box::pin(self.executor.check_functions(catalog, analysis, sql)).await?;
+        if analysis.traits.contains(Traits::STORED_FUNCTION)
+            && catalog.chosen.is_none()
+            && let Some(part) =
+                Box::pin(self.executor.plan_routines(catalog, analysis, sql)).await?
+        {
+            return Ok(Some(self.executor.statement_of(part)?));
         }
         if !is_query(&analysis.first.kind) && assignment.is_none() {
             return match self.executor.plan(catalog, analysis, sql).await? {

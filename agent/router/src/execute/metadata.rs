@@ -3,14 +3,16 @@
 
 use std::rc::Rc;
 
-use vt_planner::metadata::{AnsweringShard, rewrite};
+use vt_planner::metadata::{AnsweringShard, NextIds, rewrite};
 use vt_planner::sharding::Part;
-use vt_sql::{Kind, Traits};
+use vt_sql::{Kind, LexOptions, Traits, cursor::Cursor, ddl::Words};
+use vt_vschema::OWN_LOOKUP_SUFFIX;
 
+use super::next_ids::next_ids;
 use super::{Executor, ServerStatement};
 use crate::analysis::Analysis;
 use crate::backend::Failure;
-use crate::backend::renamed::renamed;
+use crate::backend::renamed::{renamed, with_next_ids, without_lookup_tables};
 use crate::catalog::{Home, Names, StatementCatalog};
 use crate::error::RouterError;
 use crate::observe::metrics::QueryKind;
@@ -24,6 +26,26 @@ pub struct MetadataQuery {
     /// Whether the query asks about the previous statement, and so must run on the same server.
     pub(super) follows_last: bool,
     names: Rc<Names>,
+    /// Whether the statement is a SHOW TABLES that may list lookup tables. A WHERE clause would rename its column.
+    hides_tables: bool,
+    /// For SHOW CREATE TABLE.
+    next_ids: NextIds,
+}
+
+pub(super) fn reads_metadata(analysis: &Analysis) -> bool {
+    analysis
+        .schemas
+        .iter()
+        .any(|it| it.eq_ignore_ascii_case(INFORMATION_SCHEMA))
+}
+
+/// Whether the statement is SHOW TABLES, and does not ask for a lookup table by its name.
+fn lists_all_tables(sql: &[u8], options: &LexOptions) -> bool {
+    let items = Vec::from_iter(Cursor::new(sql, 0, options));
+    let (words, suffix) = (Words { sql, items: &items }, OWN_LOOKUP_SUFFIX.as_bytes());
+    words.is(0, "SHOW")
+        && words.is(words.skip(1, "EXTENDED FULL"), "TABLES")
+        && !sql.windows(suffix.len()).any(|it| it == suffix)
 }
 
 impl MetadataQuery {
@@ -35,11 +57,56 @@ impl MetadataQuery {
         sql: &[u8],
         shard: usize,
     ) -> Result<Option<Self>, RouterError> {
+        Self::with_next_ids(state, catalog, (analysis, sql), shard, &NextIds::new())
+    }
+
+    /// Like `of`, for the first shard. If the statement shows the next id of a table, all shards are asked for it.
+    pub(super) async fn read(
+        executor: &Executor<'_>,
+        catalog: &StatementCatalog,
+        analysis: &Analysis,
+        sql: &[u8],
+    ) -> Result<Option<Self>, Failure> {
+        let (state, is_show) = (
+            &*executor.state,
+            matches!(analysis.first.kind, Kind::Show(_)),
+        );
+        let ids = match catalog
+            .home()
+            .filter(|_| is_show || reads_metadata(analysis))
+        {
+            Some(home) => {
+                Box::pin(next_ids(
+                    executor.own_account(),
+                    &home,
+                    analysis,
+                    (sql, &state.common.lex),
+                ))
+                .await?
+            }
+            None => NextIds::new(),
+        };
+        Ok(Self::with_next_ids(
+            state,
+            catalog,
+            (analysis, sql),
+            0,
+            &ids,
+        )?)
+    }
+
+    fn with_next_ids(
+        state: &State,
+        catalog: &StatementCatalog,
+        (analysis, sql): (&Analysis, &[u8]),
+        shard: usize,
+        next_ids: &NextIds,
+    ) -> Result<Option<Self>, RouterError> {
         let Some(Home {
             keyspace,
             shards,
             names,
-            ..
+            vschema,
         }) = catalog.home()
         else {
             return Ok(None);
@@ -50,14 +117,15 @@ impl MetadataQuery {
             keyspace,
             schema: &shard.schema,
             shards: &all,
+            next_ids,
+            has_lookups: vschema.has_own_lookups(),
         };
         let text = rewrite(sql, &state.common.lex, state.modes(), &place);
         let text = text.map_err(RouterError::OverShards)?;
         let kind = &analysis.first.kind;
-        let is_it = |name: &String| name.eq_ignore_ascii_case(INFORMATION_SCHEMA);
         let is_about = matches!(kind, Kind::Show(_) | Kind::Explain { .. })
             && !analysis.traits.contains(Traits::STATUS)
-            || analysis.schemas.iter().any(is_it);
+            || reads_metadata(analysis);
         if *text == *sql && !is_about {
             return Ok(None);
         }
@@ -65,6 +133,12 @@ impl MetadataQuery {
             part: Part::new(shard.set, shard.schema.clone(), text.into_owned()),
             follows_last: analysis.traits.intersects(Traits::ASKS_BACK),
             names: Rc::clone(names),
+            next_ids: if matches!(kind, Kind::Show(_)) {
+                next_ids.clone()
+            } else {
+                NextIds::new()
+            },
+            hides_tables: place.has_lookups && lists_all_tables(sql, &state.common.lex),
         }))
     }
 
@@ -90,6 +164,13 @@ impl MetadataQuery {
         if let Some(id) = request.execution() {
             executor.state.close_statement(id);
         }
-        Ok(renamed(&result?.1, &self.names.renames, is_binary).map_err(RouterError::from)?)
+        let (summary, mut answer) = result?;
+        if self.hides_tables && summary.error.is_none() {
+            answer = without_lookup_tables(&answer, is_binary);
+        }
+        if !self.next_ids.is_empty() {
+            answer = with_next_ids(&answer, &self.next_ids, is_binary);
+        }
+        Ok(renamed(&answer, &self.names.renames, is_binary).map_err(RouterError::from)?)
     }
 }

@@ -7,7 +7,7 @@ use vt_wire::error_code::SYNTAX_ERROR;
 
 use super::ddl::{Ddl, DdlPlanner};
 
-use super::metadata::MetadataQuery;
+use super::metadata::{MetadataQuery, reads_metadata};
 use super::spelling::check_name_charset;
 use super::targeted::plan_targeted;
 use super::{Executor, variables};
@@ -132,8 +132,11 @@ impl Executor<'_> {
         if is_ddl || statement.kind == Kind::Show(Show::TableLike) {
             Box::pin(self.resolve_names(catalog, &statement.kind, sql)).await?;
         }
-        if analysis.traits.contains(Traits::STORED_FUNCTION) {
-            Box::pin(self.check_functions(catalog, analysis, sql)).await?;
+        if self.calls_routine(catalog, analysis, sql).await?
+            && statement.rest.is_none()
+            && let Some(part) = Box::pin(self.plan_routines(catalog, analysis, sql)).await?
+        {
+            return Ok(Planned::of(Route::One(part)));
         }
         if is_ddl && statement.rest.is_none() {
             let ddl = self.ddl_planner().define(catalog, analysis.traits, sql)?;
@@ -144,8 +147,14 @@ impl Executor<'_> {
         {
             return Ok(Planned::Ddl(Box::new(status)));
         }
+        if let Some(query) = variables::as_query(statement, sql)
+            .filter(|_| statement.rest.is_none() && reads_metadata(analysis))
+        {
+            let analysis = analyse(&query, &self.state.common.lex)?;
+            return Box::pin(self.plan(catalog, &analysis, &query)).await;
+        }
         if statement.rest.is_none()
-            && let Some(named) = MetadataQuery::of(self.state, catalog, analysis, sql, 0)?
+            && let Some(named) = MetadataQuery::read(self, catalog, analysis, sql).await?
         {
             return self.plan_metadata(catalog, statement, named).await;
         }
@@ -221,6 +230,8 @@ impl Executor<'_> {
             self.worker.metrics.plans_made.inc();
             prepare(self, catalog, sql, writes).await?
         };
+        self.context.may_deadlock |= plan.route.may_deadlock();
+        self.state.relies_on_locks |= plan.relies_on_locks;
         self.context.may_be_overtaken |= plan.route.may_be_overtaken();
         if let (Some(new), Route::Steps(_)) = (&plan.new_ids, &plan.route) {
             self.context.new_ids = Some(new.clone().into());
@@ -341,6 +352,7 @@ impl Executor<'_> {
         catalog.has_older_snapshot = self.transaction.may_have_snapshot(self.state);
         catalog.locks_sources = !self.transaction.is_below_repeatable_read(self.state);
         catalog.has_safe_updates = self.state.has_setting(b"sql_safe_updates", b"ON");
+        catalog.skips_key_checks = !self.state.checks_foreign_keys();
         catalog.has_usual_precision = increment.is_none_or(|it| it == b"4");
         catalog.has_wide_charset = self.state.has_wide_charset();
         let spacing = |name: &[u8]| self.state.number_setting(name).unwrap_or(1);

@@ -41,6 +41,13 @@ impl Servers for Executor<'_> {
         }
     }
 
+    fn error_text(failure: &Failure) -> Option<String> {
+        match failure {
+            Failure::Answer(error) => Some(error.to_string()),
+            Failure::AnswerAfterPart(..) | Failure::Client(_) => None,
+        }
+    }
+
     fn dialect(&self) -> (LexOptions, Modes) {
         (self.state.common.lex, self.state.modes())
     }
@@ -57,7 +64,7 @@ impl Servers for Executor<'_> {
     }
 
     async fn query_catalog(&mut self, shard: &Shard, sql: String) -> Result<Vec<Row>, Failure> {
-        // MySQL would hide other tables' foreign keys from a user with table grants, but plans depend on them.
+        // MySQL would hide other tables from a user with table grants, but plans may depend on them.
         let user = self.state.known_user();
         if user.is_some_and(|it| it.has_table_grants()) {
             let part = Part::new(shard.set, NEUTRAL_SCHEMA.to_owned(), sql);
@@ -126,7 +133,6 @@ impl Servers for Executor<'_> {
         (keyspace, table): (&str, &[u8]),
         keys: Keys,
     ) {
-        catalog.is_private |= keys.unique.is_empty() || hides_columns(self.state);
         self.worker
             .catalog
             .learn_keys(catalog, keyspace, table, keys);

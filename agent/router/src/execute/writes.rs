@@ -45,8 +45,17 @@ impl Executor<'_> {
         }
         let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
         let now = format!("{}.{:06}", now.as_secs(), now.subsec_micros());
+        self.with_setting((CLOCK, now.as_bytes()), write).await
+    }
+
+    /// Gives a session variable another value for all statements of `write`.
+    pub(super) async fn with_setting<T>(
+        &mut self,
+        (name, value): (&[u8], &[u8]),
+        write: impl AsyncFnOnce(&mut Self) -> T,
+    ) -> T {
         let before = Rc::clone(&self.state.common.settings);
-        Rc::make_mut(&mut self.state.common.settings).insert(CLOCK.to_vec(), now.into_bytes());
+        Rc::make_mut(&mut self.state.common.settings).insert(name.to_vec(), value.to_vec());
         // Drop the cached server choice: only then does a pinned connection receive the new settings.
         self.state.forget_places();
         let done = write(self).await;

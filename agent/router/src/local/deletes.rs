@@ -28,8 +28,7 @@ pub fn watches_delete(state: &State, sql: &[u8]) -> bool {
 /// Refuses a query if one of its statements deletes from tables that a cascade connects, which replicas could not apply.
 pub async fn check_deletes(executor: &mut Executor<'_>, sql: &[u8]) -> Result<(), Failure> {
     let state = &*executor.state;
-    let checks = state.setting(b"foreign_key_checks");
-    let are_off = checks.is_some_and(|it| it.eq_ignore_ascii_case(b"OFF") || it == b"0");
+    let are_off = !state.checks_foreign_keys();
     let mut deletes = Vec::new();
     for (statement, text) in statements_with_text(sql, &state.common.lex) {
         let prepared = source(&statement, sql, &state.common.lex);

@@ -2,6 +2,7 @@
 
 use vt_planner::vitess::Rows;
 use vt_wire::command::Command;
+use vt_wire::error_code::{ErrorCode, SYNTAX_ERROR};
 
 use crate::Shared;
 use crate::error::{RouterError, WorkflowError};
@@ -38,8 +39,18 @@ impl Recording {
         }
     }
 
-    pub fn end_command(&mut self, shared: &Shared, state: &State) {
-        if let Some(recorded) = self.recorded.take_if(|_| !state.is_in_transaction()) {
+    pub fn end_command(&mut self, shared: &Shared, state: &State, error: Option<ErrorCode>) {
+        // A statement that MySQL cannot parse loses nothing by sharding.
+        if let Some(recorded) = self
+            .recorded
+            .as_mut()
+            .filter(|_| error == Some(SYNTAX_ERROR))
+        {
+            recorded.drop_last();
+        }
+        if let Some(recorded) = self.recorded.take_if(|_| !state.is_in_transaction())
+            && !recorded.is_blank()
+        {
             let keyspace = state.database().map(Database::name);
             shared.recorders.add(keyspace, &state.user, &recorded);
         }

@@ -14,12 +14,12 @@ use crate::catalog::is_sharded;
 use crate::definitions::{Inspector, send_change};
 use crate::error::RouterError;
 
-use crate::execute::{Executor, check_name_charset, run_own_ddl, warning};
+use crate::execute::{Executor, check_name_charset, run_own_ddl};
 use crate::rights;
 use crate::state::{Database, State};
 use crate::users::Needs;
 
-/// Runs ALTER VSCHEMA, and returns its warnings.
+/// Runs ALTER VSCHEMA.
 pub async fn alter_vschema(
     executor: &mut Executor<'_>,
     change: &AlterVschema,
@@ -40,12 +40,9 @@ pub async fn alter_vschema(
     Admission::new(worker, state).check_rights(Needs::DDL, std::slice::from_ref(&keyspace), sql)?;
     let statement = String::from_utf8_lossy(sql).into_owned();
     check_targets(worker, state, &statement, &keyspace)?;
-    let mut warnings = Changes::default();
     if let Some((before, after)) = vschemas(worker, change, &keyspace) {
         let inspector = Inspector::new(executor.own_account(), &keyspace)?;
-        for text in inspector.check_vschema(&before, &after).await? {
-            warnings.add(warning(&text));
-        }
+        inspector.check_vschema(&before, &after).await?;
         if let Some((table, vindex)) = change.change.own_lookup() {
             let owner = inspector.facts(table.as_bytes()).await?;
             let mut vindexes = after
@@ -66,7 +63,7 @@ pub async fn alter_vschema(
     }
     let user = &executor.state.user;
     send_change(worker, executor.shared, user, &keyspace, &statement).await?;
-    Ok(warnings)
+    Ok(Changes::default())
 }
 
 /// The vschema before and after the change. None: the keyspace is not sharded, or the coordinator will refuse the change.

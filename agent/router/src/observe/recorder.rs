@@ -68,6 +68,17 @@ impl Recorded {
         }
     }
 
+    pub fn drop_last(&mut self) {
+        if let Some((sql, _)) = self.statements.pop() {
+            self.bytes -= sql.len() + OVERHEAD;
+        }
+    }
+
+    /// Whether it has no statement, and not because they were too long.
+    pub fn is_blank(&self) -> bool {
+        self.bytes == 0
+    }
+
     fn names(&self, keyspace: &str) -> bool {
         let name = keyspace.as_bytes();
         let mut texts = self.statements.iter().map(|it| &it.0);

@@ -187,6 +187,16 @@ pub async fn reset(connection: &mut Connection, collation: u8) -> Result<(), Ali
     Ok(())
 }
 
+pub async fn roll_back(connection: &mut Connection) -> Result<(), AlignError> {
+    let mut batch = Batch::new(connection.capabilities);
+    batch.add(
+        CommandByte::QUERY,
+        b"ROLLBACK AND NO CHAIN NO RELEASE",
+        Answer::Results,
+    );
+    run(connection, &batch, None).await
+}
+
 /// Whether the capabilities allow multi-statement queries.
 pub fn takes_several(capabilities: Capabilities) -> bool {
     capabilities.contains(Capabilities::MULTI_STATEMENTS)

@@ -33,6 +33,7 @@ impl Transaction {
         (request, committer): (&mut Request, Committer),
         answer: &mut Vec<u8>,
     ) -> Result<(Summary, bool), Failure> {
+        self.enlist_readers(own);
         let chosen = self.protocol(own);
         let unlocks_nothing =
             !own.pins.has_table_locks && request.committing_kind(own) == Some(Kind::UnlockTables);
@@ -67,6 +68,21 @@ impl Transaction {
                 own.broken = broken.or(own.broken.take()).filter(|_| stays);
                 Err(error.into())
             }
+        }
+    }
+
+    /// If a foreign key relies on locks, makes every participant prepare as a writer does. A primary that was replaced
+    /// cannot do that, and so cannot vouch for a parent row that its successor has deleted.
+    fn enlist_readers(&mut self, own: &mut State) {
+        let members = || self.others.iter().filter(|it| is_member(it));
+        let has_writer = own.has_written || members().any(|it| it.state.has_written);
+        let are_branches = members().all(|it| it.state.xid().is_some());
+        if std::mem::take(&mut own.relies_on_locks) && has_writer && are_branches {
+            own.has_written = true;
+            self.others
+                .iter_mut()
+                .filter(|it| is_member(it))
+                .for_each(|it| it.state.has_written = true);
         }
     }
 

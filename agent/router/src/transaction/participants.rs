@@ -238,7 +238,7 @@ impl Transaction {
         self.last = None;
         self.others.retain_mut(|participant| {
             if participant.reads_uncommitted {
-                settle::release(worker, &mut participant.state);
+                settle::release_after_reads(worker, &mut participant.state);
             }
             !participant.reads_uncommitted
         });

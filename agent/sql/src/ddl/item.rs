@@ -44,6 +44,8 @@ pub struct ColumnDefinition {
     pub is_numbered: bool,
     /// Whether the column definition says UNIQUE, PRIMARY KEY or SERIAL.
     pub is_key: bool,
+    /// Whether the column definition says NOT NULL or PRIMARY KEY.
+    pub is_required: bool,
     /// Whether existing rows certainly get NULL if the column is added.
     pub starts_as_null: bool,
     /// A REFERENCES clause in the column definition. MySQL 8 accepts this form of foreign key, and ignores it.
@@ -120,7 +122,7 @@ impl TableItem {
         }
     }
 
-    pub(super) fn foreign_key(&self) -> Option<&ForeignKey> {
+    pub fn foreign_key(&self) -> Option<&ForeignKey> {
         match &self.kind {
             ItemKind::ForeignKey(key) => Some(key),
             _ => self.column()?.references.as_ref(),
@@ -161,6 +163,9 @@ impl ColumnDefinition {
             has_on_update: find("UPDATE").is_some(),
             is_numbered: is_serial || find("AUTO_INCREMENT").is_some(),
             is_key: is_serial || find("UNIQUE PRIMARY KEY").is_some(),
+            is_required: is_serial
+                || find("PRIMARY").is_some()
+                || find("NOT").is_some_and(|at| attributes.is(at + 1, "NULL")),
             starts_as_null: !is_serial
                 && find("AS NOT PRIMARY KEY AUTO_INCREMENT").is_none()
                 && find("DEFAULT").is_none_or(|at| attributes.is(at + 1, "NULL")),

@@ -1,5 +1,7 @@
 //! Applies each form of `ALTER VSCHEMA` to the document of a keyspace. Errors that Vitess also has use its wording.
 
+use vt_sql::IgnoreCase;
+
 use super::{AlterVschema, AlterVschemaError, VschemaChange};
 use crate::document::{AutoIncrement, ColumnVindex, Keyspace, Table, VindexDefinition};
 
@@ -72,10 +74,16 @@ impl VschemaChange {
                 table,
                 auto_increment,
             } => add_auto_increment(own, keyspace, table, auto_increment),
+            VschemaChange::RenameColumn { table, from, to } => {
+                rename_column(entry(own, keyspace, table)?, from, to)
+            }
+            VschemaChange::Waive {
+                table,
+                key,
+                is_waived,
+            } => waive(keyspace, table, key, *is_waived),
             VschemaChange::DropAutoIncrement { table } => {
-                let found = keyspace.tables.get_mut(table);
-                let found = found.ok_or_else(|| no_table("table", table, own))?;
-                match found.auto_increment.take() {
+                match entry(own, keyspace, table)?.auto_increment.take() {
                     Some(_) => Ok(()),
                     None => Err(format!(
                         "vschema does not contain auto increment on table {table} in keyspace {own}"
@@ -137,6 +145,42 @@ fn rename_table(own: &str, keyspace: &mut Keyspace, from: &str, to: &str) -> Res
     {
         to.clone_into(&mut vindex.owner);
     }
+    Ok(())
+}
+
+fn entry<'a>(own: &str, keyspace: &'a mut Keyspace, table: &str) -> Result<&'a mut Table> {
+    let found = keyspace.tables.get_mut(table);
+    found.ok_or_else(|| no_table("table", table, own))
+}
+
+fn rename_column(table: &mut Table, from: &str, to: &str) -> Result<()> {
+    let of_vindexes = table
+        .column_vindexes
+        .iter_mut()
+        .flat_map(|it| &mut it.columns);
+    let numbered = table.auto_increment.iter_mut().map(|it| &mut it.column);
+    let listed = table.columns.iter_mut().map(|it| &mut it.name);
+    let names = of_vindexes.chain(numbered).chain(listed);
+    let names = Vec::from_iter(names.filter(|it| it.eq_ignore_case(from)));
+    if names.is_empty() {
+        return Err(format!("the table's vschema entry has no column {from}"));
+    }
+    names.into_iter().for_each(|it| to.clone_into(it));
+    Ok(())
+}
+
+/// A table without an entry gets one that keeps it in the first shard.
+fn waive(keyspace: &mut Keyspace, table: &str, key: &str, is_waived: bool) -> Result<()> {
+    let entry = keyspace.tables.entry(table.to_owned()).or_insert(Table {
+        pinned: "00".to_owned(),
+        ..Table::default()
+    });
+    let keys = &mut entry.unenforced_keys;
+    if !is_waived && !keys.iter().any(|it| it.eq_ignore_case(key)) {
+        return Err(format!("{key} is not an unenforced key of table {table}"));
+    }
+    keys.retain(|it| !it.eq_ignore_case(key));
+    keys.extend(is_waived.then(|| key.to_owned()));
     Ok(())
 }
 
@@ -256,8 +300,7 @@ fn add_auto_increment(
     table: &str,
     auto_increment: &AutoIncrement,
 ) -> Result<()> {
-    let found = keyspace.tables.get_mut(table);
-    let found = found.ok_or_else(|| no_table("table", table, own))?;
+    let found = entry(own, keyspace, table)?;
     if found.auto_increment.is_some() {
         let column = &auto_increment.column;
         return Err(format!(

@@ -126,9 +126,25 @@ impl Parser<'_> {
     }
 
     fn change_of_table(&mut self, table: String) -> Result<VschemaChange> {
+        if self.accept("RENAME") {
+            self.need("COLUMN", "COLUMN")?;
+            let from = self.name("the name of a column")?;
+            self.need("TO", "TO and the new name")?;
+            let to = self.name("the name of a column")?;
+            return Ok(VschemaChange::RenameColumn { table, from, to });
+        }
         let drops = self.accept("DROP");
         if !drops {
-            self.need("ADD", "ADD or DROP")?;
+            self.need("ADD", "ADD, DROP or RENAME")?;
+        }
+        if self.accept("UNENFORCED") {
+            self.need("KEY", "KEY")?;
+            let (key, is_waived) = (self.name("the name of a key")?, !drops);
+            return Ok(VschemaChange::Waive {
+                table,
+                key,
+                is_waived,
+            });
         }
         if self.accept("VINDEX") {
             let name = self.name("the name of a vindex")?;
@@ -149,7 +165,7 @@ impl Parser<'_> {
                 definition,
             });
         }
-        self.need("AUTO_INCREMENT", "VINDEX or AUTO_INCREMENT")?;
+        self.need("AUTO_INCREMENT", "VINDEX, AUTO_INCREMENT or UNENFORCED KEY")?;
         if drops {
             return Ok(VschemaChange::DropAutoIncrement { table });
         }

@@ -40,6 +40,7 @@ impl Compiler<'_> {
             candidates: candidates(&vindexes),
             vindexes,
             auto_increment: self.auto_increment(),
+            unenforced_keys: self.table.unenforced_keys.clone(),
         }
     }
 

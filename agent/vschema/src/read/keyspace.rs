@@ -108,6 +108,11 @@ impl VschemaReader {
                         table.column_vindexes.push(vindex);
                     }
                 }
+                "unenforced_keys" => {
+                    for node in self.elements(node, &name) {
+                        table.unenforced_keys.push(self.text(node, &name));
+                    }
+                }
                 "columns" => {
                     for (index, node) in self.elements(node, &name).into_iter().enumerate() {
                         self.at(Item::Column(table_name.to_owned(), index), node.line());

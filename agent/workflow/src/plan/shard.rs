@@ -1,7 +1,10 @@
 //! The flows between a keyspace's old and new layout, and the checks of the new vschema against the tables.
 
-use vt_planner::ddl::{Cascade, Definition, TableFacts, check_entry, unenforced_keys};
-use vt_planner::sharding::{Keys, UniqueKey};
+use vt_planner::ddl::{
+    Cascade, Changes, Definition, Program, Programs, TableFacts, check_entry,
+    check_foreign_key_mode, unenforceable_keys,
+};
+use vt_planner::sharding::{ForeignKey, Keys};
 use vt_sql::{IgnoreCase, LexOptions};
 
 use super::flow::Flow;
@@ -49,7 +52,7 @@ impl Layouts {
                 ));
             }
         }
-        check_entry(&self.new.vschema, &facts(table), None, entry)?;
+        check_entry(&facts(table), None, entry)?;
         let old = self.old.placement(table);
         let old = old.map_err(|problem| format!("in the present vschema, {problem}"))?;
         let new = self.new.placement(table)?;
@@ -77,7 +80,7 @@ impl Layouts {
             triggers: triggers.map(|it| it.body.clone()).collect(),
             ..facts(table)
         };
-        check_entry(&self.new.vschema, &facts, None, self.new.entry(&table.name)).map(drop)
+        check_entry(&facts, None, self.new.entry(&table.name)).map(drop)
     }
 
     /// The statement that creates a view, function or trigger of the first old shard in `schema`. Fails if a sharded
@@ -115,30 +118,70 @@ impl Layouts {
         let each = all.map(|(kind, name, why)| {
             format!("{kind} {name} cannot be copied to the shards; drop it. The reason: {why}")
         });
-        each.chain(ties.problem()).collect()
+        let partial = self
+            .new
+            .is_whole()
+            .then(|| programs_of(ties).problems(&self.new.vschema));
+        each.chain(partial.into_iter().flatten())
+            .chain(ties.problem())
+            .collect()
     }
 
-    /// A warning for each unique key that shards cannot enforce.
-    pub fn warnings(&self, table: &Table) -> Vec<String> {
-        let unique = table
-            .indexes
-            .iter()
-            .filter(|it| it.is_unique)
-            .map(|it| UniqueKey {
-                name: it.name.clone(),
-                columns: it.columns.clone(),
-                // `is_plain: false` suppresses the advice that applies only to empty tables.
-                is_plain: false,
-            });
+    /// A problem for each key of the table that would not hold over the new shards.
+    pub fn key_problems(&self, table: &Table, ties: &Ties) -> Vec<String> {
+        let unique = table.indexes.iter().filter(|it| it.is_unique);
+        let parts = unique.flat_map(|index| {
+            index
+                .columns
+                .iter()
+                .map(|it| (index.name.clone(), it.clone()))
+        });
         let keys = Keys {
-            unique: unique.collect(),
-            is_referenced: false,
+            foreign: foreign_keys(ties)
+                .filter(|it| it.child == table.name)
+                .collect(),
+            ..Keys::of_rows(parts)
         };
-        let warnings =
-            unenforced_keys(&facts(table), self.new.entry(&table.name), &keys).into_iter();
-        warnings
-            .map(|it| format!("{it}; a unique lookup vindex would enforce it"))
-            .collect()
+        let mode = keys
+            .foreign
+            .first()
+            .and_then(|_| check_foreign_key_mode(table.name.as_bytes(), &self.new.vschema).err());
+        let problems = unenforceable_keys(&facts(table), &keys, &self.new.vschema);
+        problems.into_iter().chain(mode).collect()
+    }
+}
+
+fn foreign_keys(ties: &Ties) -> impl Iterator<Item = ForeignKey> {
+    let rule = |rule: Rule| match rule {
+        Rule::Cascade => "CASCADE".to_owned(),
+        Rule::SetNull => "SET NULL".to_owned(),
+        _ => "RESTRICT".to_owned(),
+    };
+    ties.keys[0].iter().map(move |it| ForeignKey {
+        name: it.name.clone(),
+        child: it.table.clone(),
+        columns: it.columns.clone(),
+        parent: it.parent.clone(),
+        parent_columns: it.parent_columns.clone(),
+        delete_rule: rule(it.on_delete),
+        update_rule: rule(it.on_update),
+    })
+}
+
+fn programs_of(ties: &Ties) -> Programs {
+    let triggers = ties.triggers.iter().map(|it| Program {
+        kind: "trigger".to_owned(),
+        name: it.name.clone(),
+        table: Some(it.table.clone()),
+        body: it.body.clone(),
+    });
+    let others = ties
+        .programs
+        .iter()
+        .filter_map(|it| Changes::read(&it.statement, &it.variables.lex()).program);
+    Programs {
+        all: triggers.chain(others).collect(),
+        foreign_keys: foreign_keys(ties).collect(),
     }
 }
 

@@ -24,9 +24,16 @@ pub fn table_findings(state: &State, problems: &TableProblems) -> Vec<Finding> {
             table,
             message,
             has_doubled_ids,
+            is_unenforced_key,
         } in problems
         {
-            let (id, sentence, next_step) = if *has_doubled_ids {
+            let (id, sentence, next_step) = if *is_unenforced_key {
+                (
+                    FindingId::KeyUnenforced,
+                    format!("a key of {keyspace}.{table} is not enforced: {message}"),
+                    "Change the key or waive it as described, then run `vtctl doctor`",
+                )
+            } else if *has_doubled_ids {
                 (
                     FindingId::IdsDoubled,
                     format!("{keyspace}.{table} has duplicate ids: {message}"),

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use vt_proto::{audit::EventKind, epoch::Revision, ids::KeyspaceName, topology::VschemaTable};
 use vt_sql::{IgnoreCase, LexOptions};
-use vt_vschema::{AlterVschema, Finding, Keyspace, limits};
+use vt_vschema::{AlterVschema, Finding, Keyspace, VschemaChange, limits};
 
 use super::{command, event, known_keyspace, refuse, whole};
 use crate::{
@@ -31,7 +31,7 @@ pub fn apply_vschema(
     now: Now,
 ) -> Result<Command, Refusal> {
     let known = parts(state, keyspace).collect();
-    check(state, keyspace, known, &tables)?;
+    check(state, keyspace, known, (&tables, None))?;
     whole(write(state, keyspace, tables, request_id, now)?)
 }
 
@@ -43,8 +43,19 @@ pub fn replace_vschema(
     request_id: &str,
     now: Now,
 ) -> Result<Command, Refusal> {
+    replace(state, keyspace, (tables, None), request_id, now)
+}
+
+/// `renamed` is a table whose entry only follows a new name of a column, so that its rows stay where they are.
+fn replace(
+    state: &State,
+    keyspace: &KeyspaceName,
+    (tables, renamed): (Vec<(String, String)>, Option<&String>),
+    request_id: &str,
+    now: Now,
+) -> Result<Command, Refusal> {
     let besides = parts(state, keyspace).filter(|(name, _)| *name == BESIDES);
-    check(state, keyspace, besides.collect(), &tables)?;
+    check(state, keyspace, besides.collect(), (&tables, renamed))?;
     let names: BTreeSet<&String> = tables.iter().map(|(name, _)| name).collect();
     let is_kept = |table: &String| table == BESIDES || table == RULES || names.contains(table);
     let own = state.vschema_tables.iter();
@@ -118,7 +129,11 @@ pub fn alter_vschema(
     {
         tables.push((BESIDES.to_owned(), besides));
     }
-    let mut command = replace_vschema(state, keyspace, tables, request_id, now)?;
+    let renamed = match &change.change {
+        VschemaChange::RenameColumn { table, .. } => Some(table),
+        _ => None,
+    };
+    let mut command = replace(state, keyspace, (tables, renamed), request_id, now)?;
     // The keyspace-wide record (`BESIDES`) is always written, so that two concurrent vschema changes conflict.
     command
         .changes
@@ -135,7 +150,7 @@ fn check<'a>(
     state: &State,
     keyspace: &KeyspaceName,
     mut parts: BTreeMap<&'a str, &'a str>,
-    tables: &'a [(String, String)],
+    (tables, renamed): (&'a [(String, String)], Option<&String>),
 ) -> Result<(), Refusal> {
     known_keyspace(state, keyspace)?;
     super::workflows::check_idle(state, keyspace, false)?;
@@ -170,7 +185,10 @@ fn check<'a>(
         .keyspaces
         .get(keyspace.as_str())
         .filter(|_| shards > 1);
-    if let Some(table) = old.and_then(|old| displaced(old, &parsed.document)) {
+    if let Some(table) = old
+        .and_then(|old| displaced(old, &parsed.document))
+        .filter(|it| Some(*it) != renamed)
+    {
         return refuse(format!(
             "the rows of {keyspace}.{table} are distributed by its current vschema and would not be found by the new one: copy them into a new table. \
              If the table is empty, send ALTER VSCHEMA DROP TABLE {table} first"

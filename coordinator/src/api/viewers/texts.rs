@@ -29,8 +29,8 @@ pub fn finding(finding: &Finding) -> Finding {
         | MysqldSetting | NotBackedUp | OneLossStopsWrites | ProgramReplaced | RowsDiffer
         | SharedAccount | SwitchUnverified | TableCacheShort | TablesNotCopied | TabletSilent
         | TransactionsLost | VersionMixed | WorkflowStopped => (sentence.clone(), next_step),
-        AccountRefused | BackupTrouble | Blocked | IdsDoubled | MysqldDown | NoPrimary
-        | ReplicationStopped | RestoreGap | RowsHidden | WritesWait => {
+        AccountRefused | BackupTrouble | Blocked | IdsDoubled | KeyUnenforced | MysqldDown
+        | NoPrimary | ReplicationStopped | RestoreGap | RowsHidden | WritesWait => {
             (up_to(sentence, ": "), next_step)
         }
         // The advice of these two findings is hidden, because it names the user who holds a lock.

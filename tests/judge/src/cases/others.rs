@@ -70,6 +70,8 @@ pub fn reach<'a>(sql: &str, world: &'a World) -> Result<Reach<'a>, String> {
     };
     let shards: Vec<&str> = place.shards.iter().map(|it| &it.schema[..]).collect();
     let home = metadata::AnsweringShard {
+        has_lookups: false,
+        next_ids: &metadata::NextIds::new(),
         keyspace: &place.name,
         schema: shards[0],
         shards: &shards,

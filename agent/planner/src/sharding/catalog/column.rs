@@ -104,6 +104,10 @@ impl Column {
         matches!(self.kind, ColumnKind::Date | ColumnKind::DateTime)
     }
 
+    pub(crate) fn has_members(&self) -> bool {
+        self.kind == ColumnKind::Named
+    }
+
     pub(crate) fn is_enum(&self) -> bool {
         self.definition.starts_with("enum(")
     }

@@ -21,9 +21,17 @@ pub struct Details {
     pub view: Option<View>,
     /// Whether the table is missing from the vschema, yet has rows outside the first shard.
     pub has_stray_rows: bool,
-    pub has_triggers: bool,
-    /// The columns that the triggers assign, in lower case.
-    pub trigger_sets: Vec<String>,
+    pub triggers: Vec<Trigger>,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Trigger {
+    /// `INSERT`, `UPDATE` or `DELETE`.
+    pub event: String,
+    /// The columns that it assigns, in lower case.
+    pub sets: Vec<String>,
+    /// Whether it may write to other tables.
+    pub writes_rows: bool,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -44,12 +52,16 @@ impl Details {
     pub const NONE: &'static Details = &Details {
         view: None,
         has_stray_rows: false,
-        has_triggers: false,
-        trigger_sets: Vec::new(),
+        triggers: Vec::new(),
     };
 
+    pub fn has_triggers(&self) -> bool {
+        !self.triggers.is_empty()
+    }
+
     pub fn is_set_by_trigger(&self, column: &str) -> bool {
-        self.trigger_sets.contains(&column.to_lower_name())
+        let column = column.to_lower_name();
+        self.triggers.iter().any(|it| it.sets.contains(&column))
     }
 }
 

@@ -21,11 +21,18 @@ pub struct QuestionLog<'a> {
     count: Cell<usize>,
     /// The first question that has no answer yet.
     open: RefCell<Option<Question>>,
-    /// The names of the passes that acted. Like the next three fields, it is copied to [`crate::sharding::Plan`].
+    /// The names of the passes that acted. Like the next four fields, it is copied to [`crate::sharding::Plan`].
     pub passes: RefCell<Vec<&'static str>>,
     pub new_ids: RefCell<Option<NewIds>>,
     pub has_sequence: Cell<bool>,
     pub reads_clock: Cell<bool>,
+    pub relies_on_locks: Cell<bool>,
+    /// Whether the write's own statements run with `foreign_key_checks` off.
+    pub skips_key_checks: Cell<bool>,
+    /// The value of `foreign_key_checks` in a hint of the statement before its rewrites.
+    pub key_checks_hint: Cell<Option<bool>>,
+    /// The checks of an INSERT's keys, which run before `last_steps`.
+    pub key_steps: RefCell<Vec<WriteStep>>,
     /// Steps to append to the write's plan, whatever that plan is.
     pub last_steps: RefCell<Vec<WriteStep>>,
     /// Set if the plan is only correct when it returns this many rows; see [`crate::sharding::Plan::rows_expected`].
@@ -46,6 +53,10 @@ impl<'a> QuestionLog<'a> {
             new_ids: RefCell::default(),
             has_sequence: Cell::default(),
             reads_clock: Cell::default(),
+            relies_on_locks: Cell::default(),
+            skips_key_checks: Cell::default(),
+            key_checks_hint: Cell::default(),
+            key_steps: RefCell::default(),
             last_steps: RefCell::default(),
             rows_expected: Cell::default(),
             scatter: RefCell::default(),

@@ -7,6 +7,7 @@ use vt_sql::{
 };
 
 use super::insert_rows::{InsertRows, Value};
+use crate::sharding::catalog::column::Column;
 use crate::sharding::context::Statement;
 
 pub struct ColumnValues<'s, 'a> {
@@ -102,4 +103,21 @@ pub fn keeps_value(statement: &Statement<'_>, column: &[u8], value: NodeId) -> b
         && statement
             .column_name(value)
             .is_some_and(|it| it.eq_ignore_case(column))
+}
+
+/// The INSERT with the column's default expression written into the rows that use it. `None` if no row does.
+pub fn with_default(
+    statement: &Statement<'_>,
+    given: &InsertRows<'_>,
+    column: &Column,
+) -> Option<Vec<u8>> {
+    let expression = column.default_expression.as_ref()?;
+    let values = ColumnValues::of(given, &column.name);
+    let is_default =
+        |it: Option<NodeId>| it.is_none_or(|it| statement.tree.kind(it) == NodeKind::Default);
+    let defaults: Vec<bool> = values.rows().map(is_default).collect();
+    let value = |row: usize| defaults[row].then(|| format!("({expression})"));
+    defaults
+        .contains(&true)
+        .then(|| values.filled(statement, value))
 }

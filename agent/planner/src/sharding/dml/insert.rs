@@ -59,6 +59,30 @@ impl<'s, 'a> Insert<'s, 'a> {
         tree.child(tree.root(), |it| it == NodeKind::Query)
     }
 
+    /// The clause ON DUPLICATE KEY UPDATE.
+    pub fn updates(&self) -> Option<NodeId> {
+        let tree = self.statement.tree;
+        tree.child(tree.root(), |it| it == NodeKind::OnDuplicate)
+    }
+
+    /// Runs the statement once for each of its rows. Each is planned when the earlier ones have run.
+    pub fn row_by_row(&self, given: &InsertRows<'_>) -> Route {
+        let (statement, tree) = (self.statement, self.statement.tree);
+        let values = tree.child(tree.root(), |it| it == NodeKind::Values);
+        let bounds = values.and_then(|it| tree.span_of_children(it));
+        let steps = given.rows.iter().map(|row| {
+            let mut splices = Splices::default();
+            if let Some(bounds) = bounds {
+                splices.replace(bounds, statement.text(row.node));
+            }
+            WriteStep::new(
+                StepKind::Statement(splices.apply(statement.sql).bytes),
+                true,
+            )
+        });
+        Route::Steps(steps.collect())
+    }
+
     /// Whether this is an INSERT .. SELECT whose rows go to different shards by their sharding keys.
     pub fn spreads_query(&self) -> bool {
         self.query().is_some() && !self.table.is_copied && self.home().is_none()
@@ -72,12 +96,12 @@ impl<'s, 'a> Insert<'s, 'a> {
     }
 
     pub fn ignores(&self) -> bool {
-        matches!(self.statement.kind(), NodeKind::Insert { ignore: true, .. })
+        self.statement.ignores()
     }
 
     /// Whether a value that does not fit its column is an error.
     pub fn is_strict(&self) -> bool {
-        self.statement.catalog.is_strict() && !self.ignores()
+        self.statement.is_strict()
     }
 
     pub fn name(&self) -> String {
@@ -162,6 +186,16 @@ impl<'s, 'a> Insert<'s, 'a> {
         Ok(splices)
     }
 
+    /// Whether `value` is the new row's value for the column, whose name is in lower case.
+    pub fn is_new_value(&self, value: NodeId, column: &[u8]) -> bool {
+        let tree = self.statement.tree;
+        let argument = tree.children(value).nth(1);
+        let name = argument.and_then(|it| self.statement.column_name(it));
+        tree.function(value) == Some(Function::Values)
+            && name.is_some_and(|it| it.eq_ignore_ascii_case(column))
+            || self.is_of_new_row(value, column)
+    }
+
     /// Whether `value` is `new.column`, where `new` is the row alias and has no column list of its own.
     fn is_of_new_row(&self, value: NodeId, column: &[u8]) -> bool {
         let tree = self.statement.tree;
@@ -203,12 +237,7 @@ impl<'s, 'a> Insert<'s, 'a> {
             let Some(key) = keys.find(|it| it.eq_ignore_case(&column)) else {
                 continue;
             };
-            let is_new = |value: NodeId| {
-                let is_values = tree.function(value) == Some(Function::Values);
-                let is_values =
-                    is_values && tree.children(value).nth(1).map(name) == Some(column.clone());
-                is_values || self.is_of_new_row(value, &column)
-            };
+            let is_new = |value: NodeId| self.is_new_value(value, &column);
             let value = sides.next();
             if value.is_some_and(|it| keeps_value(self.statement, &column, it)) {
                 continue;

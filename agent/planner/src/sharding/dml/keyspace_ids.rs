@@ -18,6 +18,9 @@ pub fn of_rows(
     insert: &Insert<'_, '_>,
     given: &InsertRows<'_>,
 ) -> Result<Vec<KeyspaceId>, Refusal> {
+    if let Some(id) = insert.vschema.fixed_id() {
+        return Ok(vec![id; given.rows.len()]);
+    }
     let primary = insert.primary()?;
     let ids: Vec<KeyspaceId> = match primary.vindex.lookup() {
         Some(_) => places(insert, primary, given)?,

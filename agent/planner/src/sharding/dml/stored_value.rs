@@ -5,18 +5,22 @@ use vt_sql::value::{Form, string};
 use vt_sql::{ClientCharset, unquote};
 
 use super::enum_errors;
-use super::insert::Insert;
 use crate::sharding::catalog::column::{Column, ColumnKind};
 use crate::sharding::context::Statement;
 use crate::sharding::plan::query::{Item, Query};
 use crate::sharding::refusal::{Refusal, construct};
 use crate::sharding::select::union_types::collated;
 use crate::sharding::sql::literal::{Key, stored_literal};
+use crate::sharding::table::RoutedTable;
 
 /// The SQL of the value that the column `name` would store for the literal `value`.
-pub fn of(insert: &Insert<'_, '_>, name: &str, value: &[u8]) -> Result<Vec<u8>, Refusal> {
-    let statement = insert.statement;
-    let Some(column) = insert.table.column(statement, name.as_bytes()) else {
+pub fn of(
+    statement: &Statement<'_>,
+    table: &RoutedTable<'_>,
+    name: &str,
+    value: &[u8],
+) -> Result<Vec<u8>, Refusal> {
+    let Some(column) = table.column(statement, name.as_bytes()) else {
         return refuse(name);
     };
     // Only these collations tell a padded value from the literal.
@@ -40,17 +44,17 @@ pub fn of(insert: &Insert<'_, '_>, name: &str, value: &[u8]) -> Result<Vec<u8>, 
             string("utf8mb4", &text).into_bytes()
         }
         (_, ColumnKind::Text | ColumnKind::FixedText) if is_quoted => value.to_vec(),
-        _ => of_other_type(insert, column, value)?,
+        _ => of_other_type(statement, column, value)?,
     })
 }
 
 /// For columns that hold neither integers nor strings.
 fn of_other_type(
-    insert: &Insert<'_, '_>,
+    statement: &Statement<'_>,
     column: &Column,
     value: &[u8],
 ) -> Result<Vec<u8>, Refusal> {
-    let (statement, definition) = (insert.statement, &column.definition);
+    let definition = &column.definition;
     let is_string = matches!(
         value,
         [.., b'\'' | b'"'] | [b'0', b'x' | b'b', ..] | [b'_', ..]
@@ -85,21 +89,23 @@ fn of_other_type(
             refuse(&column.name)
         }
         ColumnKind::Date | ColumnKind::DateTime | ColumnKind::Time | ColumnKind::Year
-            if insert.is_strict() || is_valid_time(statement, column, &cast)? =>
+            if statement.is_strict() || is_valid_time(statement, column, &cast)? =>
         {
             Ok(cast)
         }
         ColumnKind::Decimal | ColumnKind::Double
-            if is_negative && definition.contains("unsigned") && !insert.is_strict() =>
+            if is_negative && definition.contains("unsigned") && !statement.is_strict() =>
         {
             Ok(b"0".to_vec())
         }
         ColumnKind::Decimal => Ok(cast),
         ColumnKind::Double if fits_double(column, &text) => Ok(value.to_vec()),
-        ColumnKind::Double => converted_by_server(insert, column, value),
-        ColumnKind::Named if is_string => of_members(insert, column, value, &text),
-        ColumnKind::Named if keeps_number(column, value, insert.is_strict()) => Ok(value.to_vec()),
-        ColumnKind::Bit => Ok(of_bits(column, value, is_string, insert.is_strict())),
+        ColumnKind::Double => converted_by_server(statement, column, value),
+        ColumnKind::Named if is_string => of_members(statement, column, value, &text),
+        ColumnKind::Named if keeps_number(column, value, statement.is_strict()) => {
+            Ok(value.to_vec())
+        }
+        ColumnKind::Bit => Ok(of_bits(column, value, is_string, statement.is_strict())),
         _ => refuse(&column.name),
     }
 }
@@ -122,7 +128,7 @@ fn of_bits(column: &Column, value: &[u8], is_string: bool, is_strict: bool) -> V
 
 /// An ENUM or SET reads digits as the number of a member, sorts a SET's members, and outside strict mode drops unknown ones.
 fn of_members(
-    insert: &Insert<'_, '_>,
+    statement: &Statement<'_>,
     column: &Column,
     value: &[u8],
     text: &str,
@@ -133,15 +139,15 @@ fn of_members(
     }
     let can_send_type = column.has_known_members()
         && !definition.contains('\\')
-        && (definition.is_ascii() || insert.statement.options.charset == ClientCharset::AsciiSafe);
+        && (definition.is_ascii() || statement.options.charset == ClientCharset::AsciiSafe);
     if can_send_type {
-        return converted_by_server(insert, column, value);
+        return converted_by_server(statement, column, value);
     }
     // Only the shard can tell whether this is a member. If it is not, strict mode rejects the row.
     let is_one_name = (column.is_enum() || !text.contains(','))
         && !text.ends_with(' ')
         && text.trim().parse::<u64>().is_err();
-    if is_one_name && insert.is_strict() {
+    if is_one_name && statement.is_strict() {
         return Ok(value.to_vec());
     }
     refuse(&column.name)
@@ -149,7 +155,7 @@ fn of_members(
 
 /// Passes the value through a JSON_TABLE column of the same type, because CAST does not have that type.
 fn converted_by_server(
-    insert: &Insert<'_, '_>,
+    statement: &Statement<'_>,
     column: &Column,
     value: &[u8],
 ) -> Result<Vec<u8>, Refusal> {
@@ -162,15 +168,12 @@ fn converted_by_server(
     ]
     .concat();
     let item = Item::Stored(column.name.clone(), column.form.clone());
-    let rows = insert
-        .statement
-        .questions
-        .rows(Query::new(sql, vec![item]))?;
+    let rows = statement.questions.rows(Query::new(sql, vec![item]))?;
     let is_ambiguous = |it: &[u8]| column.has_empty_member() && enum_errors::is_empty(it);
     match rows.iter().flatten().next() {
         Some(stored) if stored != b"NULL" && !is_ambiguous(stored) => Ok(stored.clone()),
         // The INSERT itself reports a value that is out of range.
-        Some(stored) if stored == b"NULL" && insert.is_strict() => Ok(value.to_vec()),
+        Some(stored) if stored == b"NULL" && statement.is_strict() => Ok(value.to_vec()),
         _ => refuse(&column.name),
     }
 }

@@ -151,7 +151,7 @@ impl<'i, 's, 'a> UpsertUpdate<'i, 's, 'a> {
         literal: &[u8],
     ) -> Result<Vec<u8>, Refusal> {
         let (statement, tree) = (self.insert.statement, self.insert.statement.tree);
-        let stored = || stored_value::of(self.insert, &column.name, literal);
+        let stored = || stored_value::of(statement, self.insert.table, &column.name, literal);
         let cast =
             |value: &[u8], kind: &str| [b"CAST(", value, b" AS ", kind.as_bytes(), b")"].concat();
         let parent = tree.kind(reference.parent);

@@ -6,20 +6,19 @@ use std::collections::BTreeMap;
 
 use vt_sql::{
     IgnoreCase, Span,
-    splice::{Splices, qualified, quoted},
+    splice::{qualified, quoted},
     syntax::{NodeId, NodeKind},
 };
 use vt_vschema::{TableVindex, vindex::Destination};
 
+use super::keys_of_insert;
 use super::pass::{PassOutcome::Unchanged, PassResult, planned, rewritten};
 use crate::sharding::catalog::sequence::NewIds;
 use crate::sharding::dml::insert::Insert;
 use crate::sharding::dml::insert_rows::{Duplicates, InsertRows};
 use crate::sharding::dml::skipped_row::{self, Duplicate};
 use crate::sharding::dml::upsert_update::UpsertUpdate;
-use crate::sharding::dml::{
-    computed_values, enum_errors, explicit_ids, keyspace_ids, stored_value,
-};
+use crate::sharding::dml::{computed_values, enum_errors, keyspace_ids, stored_value};
 use crate::sharding::lookup::consistent::ConsistentLookup;
 use crate::sharding::plan::query::{Item, Query};
 use crate::sharding::plan::{Answer, Route, StepKind, WriteStep};
@@ -64,30 +63,24 @@ pub fn may_be_elsewhere(
     if insert.table.keyspace.shards.len() < 2 {
         return Ok(false);
     }
-    if kind != Kind::Takes {
-        let primary = insert.vschema.primary();
-        return primary.map_or(Ok(false), |it| {
-            explicit_ids::are_elsewhere(insert, it, given)
-        });
+    if kind == Kind::Takes && insert.vschema.is_spread() {
+        let keys = table::keys(insert.statement, insert.table)?;
+        let mut deciding = insert.table.sharding_columns().iter();
+        if deciding.any(|column| keys.unique.iter().any(|it| !it.has(column))) {
+            return Ok(true);
+        }
     }
-    let keys = table::keys(insert.statement, insert.table)?;
-    let mut deciding = insert.table.sharding_columns().iter();
-    Ok(deciding.any(|column| keys.unique.iter().any(|it| !it.has(column))))
+    given.map_or(Ok(false), |it| keys_of_insert::needs_conflicts(insert, it))
 }
 
 /// If the planner must search for duplicate keys, splits the INSERT into single rows with literal unique keys.
 pub fn unique_keys(insert: &Insert<'_, '_>, given: &mut InsertRows<'_>) -> PassResult {
-    insert.primary()?;
     insert.check_duplicates()?;
     if !may_be_elsewhere(insert, Some(given))? {
         return Ok(Unchanged);
     }
     if given.rows.len() > 1 {
-        let rows = given.rows.iter().map(|row| {
-            let text = alone(insert, row.node);
-            WriteStep::new(StepKind::Statement(text), true)
-        });
-        return planned(Route::Steps(rows.collect()));
+        return planned(insert.row_by_row(given));
     }
     given.duplicates = Duplicates::Unknown;
     let keys = keys(insert)?;
@@ -123,8 +116,8 @@ pub fn conflicts(insert: &Insert<'_, '_>, given: &mut InsertRows<'_>) -> PassRes
         return Ok(Unchanged);
     }
     let statement = insert.statement;
-    let is_optimistic =
-        statement.catalog.repeats_upserts() && insert.vschema.owned_lookups().next().is_some();
+    let is_optimistic = statement.catalog.repeats_upserts()
+        && (insert.vschema.owned_lookups().next().is_some() || !spanning_keys(insert)?.is_empty());
     let conflicts = Conflicts::of(insert, given, &keys(insert)?, is_optimistic)?;
     let Some(first) = &conflicts.first else {
         given.duplicates = if is_optimistic {
@@ -160,7 +153,8 @@ fn update_conflict(
     let new = ids.into_iter().next().map(place);
     let is_here = conflicts.shards.iter().all(|it| Some(it) == new.as_ref());
     let lookups = insert.vschema.owned_lookups().map(|it| it.0);
-    if is_here && conflicts.is_by_own_key && !sets_any(insert, changes, lookups) {
+    let is_mysqls = conflicts.is_by_own_key && !keys_of_insert::updates_keys(insert)?;
+    if is_here && is_mysqls && !sets_any(insert, changes, lookups) {
         // The conflict is in the new row's shard and no lookup changes, so MySQL can run the upsert itself.
         given.duplicates = Duplicates::UpdatedInShard;
         return Ok(Unchanged);
@@ -171,10 +165,11 @@ fn update_conflict(
             insert.name()
         ));
     }
-    let has_triggers = table::details(insert.statement, insert.table)?.has_triggers;
+    let has_triggers = table::details(insert.statement, insert.table)?.has_triggers();
     let update = UpsertUpdate::of(insert, changes);
     if (has_triggers || update.depends_on_types())
-        && conflicts.is_by_own_key
+        && is_mysqls
+        && !insert.table.is_copied
         && !sets_any(insert, changes, insert.vschema.vindexes.iter())
         && let [shard] = conflicts.shards[0][..]
     {
@@ -190,18 +185,6 @@ fn update_conflict(
     step.twice = true;
     let trial = trial(insert, conflicts, changes, has_triggers)?;
     planned(Route::Steps(trial.into_iter().chain([step]).collect()))
-}
-
-/// The INSERT reduced to one of its rows.
-fn alone(insert: &Insert<'_, '_>, row: NodeId) -> Vec<u8> {
-    let statement = insert.statement;
-    let tree = statement.tree;
-    let values = tree.child(tree.root(), |it| it == NodeKind::Values);
-    let mut splices = Splices::default();
-    if let Some(bounds) = values.and_then(|it| tree.span_of_children(it)) {
-        splices.replace(bounds, statement.text(row));
-    }
-    splices.apply(statement.sql).bytes
 }
 
 /// The columns of each unique key, those of lookup vindexes included.
@@ -222,7 +205,13 @@ fn keys(insert: &Insert<'_, '_>) -> Result<Vec<Vec<String>>, Refusal> {
             insert.name()
         ));
     }
-    let mut keys: Vec<Vec<String>> = known.unique.iter().map(|it| it.columns.clone()).collect();
+    // MySQL meets the primary key first.
+    let others = known
+        .unique
+        .iter()
+        .filter(|it| Some(*it) != known.primary());
+    let all = known.primary().into_iter().chain(others);
+    let mut keys = Vec::from_iter(all.map(|it| it.columns.clone()));
     for (vindex, lookup) in insert.vschema.owned_lookups() {
         let is_known = known.unique.iter().any(|key| {
             let mut columns = vindex.columns.iter();
@@ -233,6 +222,13 @@ fn keys(insert: &Insert<'_, '_>) -> Result<Vec<Vec<String>>, Refusal> {
         }
     }
     Ok(keys)
+}
+
+/// The columns of the unique keys that the router checks in all shards after the INSERT.
+fn spanning_keys<'a>(insert: &Insert<'_, 'a>) -> Result<Vec<&'a [String]>, Refusal> {
+    let all = table::keys(insert.statement, insert.table)?.unique.iter();
+    let spanning = all.filter(|it| it.spans_shards(insert.vschema));
+    Ok(spanning.map(|it| &it.columns[..]).collect())
 }
 
 /// Whether the INSERT would get a duplicate key error if another session stored this key meanwhile, in any shard.
@@ -284,7 +280,8 @@ impl<'a> Conflicts<'a> {
         let identity = identity::columns(statement, insert.table)?;
         let names: Vec<_> = identity.iter().map(|it| quoted(it.as_bytes())).collect();
         let mut found = BTreeMap::new();
-        let own = &table::keys(statement, insert.table)?.unique;
+        let known = table::keys(statement, insert.table)?;
+        let (own, primary) = (&known.unique, known.primary().map(|it| &it.columns));
         let (mut is_by_own_key, mut first) = (false, None);
         for key in keys {
             let Some(values) = values(insert, given, key)? else {
@@ -303,7 +300,7 @@ impl<'a> Conflicts<'a> {
             let items = Item::all(insert.table.columns(statement), &identity);
             let questions = statement.questions;
             if is_optimistic
-                && is_guarded(insert, key, &values)
+                && (is_guarded(insert, key, &values) || spanning_keys(insert)?.contains(&&key[..]))
                 && *questions.uncommitted(Query::new(query.clone(), items.clone()))?
                     == Answer::Rows(Vec::new())
             {
@@ -323,6 +320,10 @@ impl<'a> Conflicts<'a> {
                     is_own_key: is_by_own_key,
                 });
                 found.insert(row.as_slice(), owners(insert.table, Destination::One(id)));
+            }
+            // Only REPLACE goes on to the other keys after a conflict in the primary key.
+            if Some(key) == primary && !found.is_empty() && kind(insert) != Kind::Takes {
+                break;
             }
         }
         let (rows, shards): (Vec<_>, _) = found.into_iter().unzip();
@@ -355,7 +356,12 @@ fn values(
         let is_numbered = columns.any(|it| it.is_numbered && it.name.eq_ignore_case(column));
         match value {
             Some(value) if value.eq_ignore_ascii_case(b"NULL") => return Ok(None),
-            Some(value) => values.push(stored_value::of(insert, column, value)?),
+            Some(value) => values.push(stored_value::of(
+                insert.statement,
+                insert.table,
+                column,
+                value,
+            )?),
             None if is_numbered => return Ok(None),
             None => return Err(Refusal::NoKey(column.clone())),
         }

@@ -45,7 +45,7 @@ pub fn run(statement: &Statement<'_>, all: &[RoutedTable<'_>]) -> PassResult {
     let has_order = tree
         .child(tree.root(), |it| it == NodeKind::OrderBy)
         .is_some();
-    if change.is_delete() && has_order && keys(statement, table)?.is_referenced {
+    if change.is_delete() && has_order && !keys(statement, table)?.referencing.is_empty() {
         return Ok(Unchanged);
     }
     change.locks = Locks::like_the_write(statement, all, table);

@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 
 use vt_sql::{IgnoreCase, splice::Splices, syntax::NodeKind};
-use vt_vschema::{TableKind, vindex::Destination};
+use vt_vschema::TableKind;
 
-use super::lookup_writes;
 use super::pass::{PassOutcome::Unchanged, PassResult, planned, rewritten};
+use super::{keys_of_insert, lookup_writes};
 use crate::sharding::context::Statement;
 use crate::sharding::dml::insert::{Insert, with_steps};
 use crate::sharding::dml::insert_rows::{Duplicates, InsertRows, Row};
@@ -14,7 +14,7 @@ use crate::sharding::dml::{computed_values, keyspace_ids};
 use crate::sharding::plan::Route;
 use crate::sharding::refusal::{Refusal, construct};
 use crate::sharding::select::target::Target;
-use crate::sharding::table::{RoutedTable, changed, owners};
+use crate::sharding::table::{RoutedTable, changed, shard_of};
 
 pub fn column_list(statement: &Statement<'_>) -> PassResult {
     if !statement.is_insert() {
@@ -71,13 +71,17 @@ pub fn unknown_table(insert: &Insert<'_, '_>) -> PassResult {
     }
 }
 
-/// Plans an INSERT into a table pinned to one shard, unless its SELECT's rows first need ids from a sequence.
+/// Plans an INSERT into a table pinned to one shard, unless its SELECT's rows first need ids or checks of their keys.
 pub fn pinned(insert: &Insert<'_, '_>) -> PassResult {
-    let needs_numbers = insert.vschema.auto_increment.is_some() && insert.query().is_some();
-    match insert.home() {
-        Some(shard) if !insert.table.is_copied && !needs_numbers => planned(insert.whole(shard)?),
-        _ => Ok(Unchanged),
+    let Some(shard) = insert.home().filter(|_| !insert.table.is_copied) else {
+        return Ok(Unchanged);
+    };
+    if insert.query().is_some()
+        && (insert.vschema.auto_increment.is_some() || keys_of_insert::needs_rows(insert)?)
+    {
+        return Ok(Unchanged);
     }
+    planned(insert.whole(shard)?)
 }
 
 /// Replaces the expressions in vindex columns by their values.
@@ -95,9 +99,7 @@ pub fn by_rows(insert: &Insert<'_, '_>, given: &mut InsertRows<'_>) -> PassResul
     let ids = keyspace_ids::of_rows(insert, given)?;
     let mut by_shard: BTreeMap<usize, Vec<&Row>> = BTreeMap::new();
     for (row, id) in given.rows.iter().zip(&ids) {
-        let [shard] = owners(insert.table, Destination::One(id.clone()))[..] else {
-            return Err(Refusal::NoKey(insert.primary()?.columns.join(", ")));
-        };
+        let shard = shard_of(insert.table, id.clone())?;
         by_shard.entry(shard).or_default().push(row);
     }
     let reading = given.values(|_, value| {

@@ -9,7 +9,7 @@ use vt_vschema::TableVindex;
 
 use super::duplicate_key::may_be_elsewhere;
 use super::pass::{PassOutcome::Unchanged, PassResult, planned};
-use super::sequence;
+use super::{keys_of_insert, sequence};
 use crate::sharding::catalog::column::{Column, ColumnKind};
 use crate::sharding::dml::insert::{Insert, with_steps};
 use crate::sharding::dml::insert_source::{SourceColumn, SourceQuery};
@@ -22,7 +22,7 @@ use crate::sharding::table::{self, RoutedTable};
 
 /// Runs INSERT .. SELECT inside each shard, unless rows may belong in another shard or need the router's help.
 pub fn run(insert: &Insert<'_, '_>) -> PassResult {
-    if !insert.spreads_query() {
+    if !insert.spreads_query() || keys_of_insert::needs_rows(insert)? {
         return Ok(Unchanged);
     }
     let (Some(source), [primary]) = (SourceQuery::of(insert), &insert.vschema.vindexes[..]) else {

@@ -18,7 +18,7 @@ use crate::sharding::lookup::{deletion, entry, insertion};
 use crate::sharding::plan::entries::Entry;
 use crate::sharding::plan::{StepKind, WriteStep};
 use crate::sharding::refusal::{Refusal, construct};
-use crate::sharding::table::{RoutedTable, only_changed};
+use crate::sharding::table::{RoutedTable, keys, only_changed};
 
 /// The steps that insert the lookup entries for new rows.
 pub fn inserted(
@@ -38,10 +38,29 @@ pub fn inserted(
             let values: Vec<&[u8]> = values.collect::<Result<_, _>>()?;
             entries.extend(entry(statement, vindex, &values, id)?);
         }
-        match ConsistentLookup::of(statement, insert.table, vindex) {
-            Some(consistent) => steps.extend(consistent.insert(entries, b"")?),
-            None => steps.extend(insertion(lookup, insert.table, entries).map(uncounted)),
-        }
+        let new = match ConsistentLookup::of(statement, insert.table, vindex) {
+            Some(consistent) => consistent.insert(entries, b"")?,
+            None => insertion(lookup, insert.table, entries)
+                .map(uncounted)
+                .collect(),
+        };
+        steps.extend(with_key_name(statement, insert.table, vindex, new)?);
+    }
+    Ok(steps)
+}
+
+/// Makes a duplicate in the lookup table an error of the owner's unique key on the same columns, if it has one.
+fn with_key_name(
+    statement: &Statement<'_>,
+    used: &RoutedTable<'_>,
+    vindex: &TableVindex,
+    mut steps: Vec<WriteStep>,
+) -> Result<Vec<WriteStep>, Refusal> {
+    for step in steps.iter_mut().filter(|_| vindex.vindex.is_unique()) {
+        let mut all = keys(statement, used)?.unique.iter();
+        let key = all.find(|it| it.consists_of(&vindex.columns));
+        step.key_name =
+            key.map(|it| format!("{}.{}", String::from_utf8_lossy(&used.name), it.name));
     }
     Ok(steps)
 }
@@ -117,7 +136,8 @@ pub fn run(statement: &Statement<'_>, all: &[RoutedTable<'_>]) -> PassResult {
                 rows => change.condition(rows),
             };
             steps.extend(consistent.leave(&changes.gone));
-            insertions.extend(consistent.insert(changes.new, &leaving)?);
+            let new = consistent.insert(changes.new, &leaving)?;
+            insertions.extend(with_key_name(statement, used, vindex, new)?);
             continue;
         }
         if !lookup.is_unique && !changes.gone.is_empty() {
@@ -126,7 +146,8 @@ pub fn run(statement: &Statement<'_>, all: &[RoutedTable<'_>]) -> PassResult {
             changes.gone.retain(is_free);
         }
         steps.extend(deletion(lookup, used, &changes.gone).map(uncounted));
-        insertions.extend(insertion(lookup, used, changes.new).map(uncounted));
+        let new = insertion(lookup, used, changes.new).map(uncounted);
+        insertions.extend(with_key_name(statement, used, vindex, new.collect())?);
     }
     steps.extend(insertions);
     nested_writes(statement, steps, change.by_key(&rows)?, Vec::new())

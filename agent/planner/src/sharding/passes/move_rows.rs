@@ -17,6 +17,7 @@ use crate::sharding::catalog::column::{Column, ColumnKind};
 use crate::sharding::context::Statement;
 use crate::sharding::dml::by_key::{Change, MatchedRow};
 use crate::sharding::dml::{enum_errors, stored_value};
+use crate::sharding::plan::key_hint::HINT;
 use crate::sharding::plan::{StepKind, WriteStep};
 use crate::sharding::refusal::{Refusal, construct};
 use crate::sharding::table;
@@ -54,10 +55,16 @@ pub fn run(statement: &Statement<'_>, all: &[RoutedTable<'_>]) -> PassResult {
     check_values(&change, used, &stored, &moving)?;
     let table = qualified(used.keyspace.name, &used.name);
     let mut steps = Vec::new();
+    // The rows' children stay. If their key refers to a changed column, the pass `change_keys` has seen to them.
+    let delete = if moving.is_empty() || table::keys(statement, used)?.referencing.is_empty() {
+        "DELETE FROM ".to_owned()
+    } else {
+        format!("DELETE /*+ {HINT} */ FROM ")
+    };
     for rows in moving.chunks(ROWS_PER_STATEMENT) {
         let rows: Vec<&MatchedRow<'_>> = rows.iter().collect();
         let condition = change.condition(&rows);
-        let sql = [b"DELETE FROM ", &table[..], b" WHERE ", &condition].concat();
+        let sql = [delete.as_bytes(), &table[..], b" WHERE ", &condition].concat();
         steps.push(WriteStep::new(StepKind::Statement(sql), true));
     }
     let insertions = moving
@@ -80,19 +87,13 @@ pub fn run(statement: &Statement<'_>, all: &[RoutedTable<'_>]) -> PassResult {
 fn check_table(statement: &Statement<'_>, used: &RoutedTable<'_>) -> Result<(), Refusal> {
     let name = String::from_utf8_lossy(&used.name);
     let primary = used.sharding_columns();
-    if table::keys(statement, used)?.is_referenced {
-        return construct(format!(
-            "an UPDATE of {} that would move rows of {name} to other shards, because foreign keys refer to that table; delete the rows and their child rows, and insert them again",
-            primary.join(", ")
-        ));
-    }
     if matches!(statement.kind(), NodeKind::Update { ignore: true, .. }) {
         return construct(format!(
             "an UPDATE IGNORE of {} that would move rows of {name} to other shards; remove IGNORE",
             primary.join(", ")
         ));
     }
-    if table::details(statement, used)?.has_triggers {
+    if table::details(statement, used)?.has_triggers() {
         return construct(format!(
             "an UPDATE of {} that would move rows of {name} to other shards, because that would fire its DELETE and INSERT triggers, and no \
              UPDATE trigger; delete the rows and insert them again",

@@ -12,7 +12,7 @@ use vt_vschema::{CompiledTable, TableKind, TableName};
 use super::pass::{PassOutcome::Unchanged, PassResult, nested_writes, planned, rewritten};
 use crate::sharding::context::Statement;
 use crate::sharding::dml::by_key::{Change, is_joined};
-use crate::sharding::dml::column_values::ColumnValues;
+use crate::sharding::dml::column_values::with_default;
 use crate::sharding::dml::computed_values;
 use crate::sharding::dml::insert::Insert;
 use crate::sharding::dml::insert_rows::InsertRows;
@@ -85,14 +85,7 @@ fn with_varying_default(insert: &Insert<'_, '_>, given: &InsertRows<'_>) -> Opti
     insert.table.columns(statement).iter().find_map(|column| {
         let expression = column.default_expression.as_ref()?;
         varying_function(expression.as_bytes(), &LexOptions::default())?;
-        let values = ColumnValues::of(given, &column.name);
-        let is_default =
-            |it: Option<NodeId>| it.is_none_or(|it| statement.tree.kind(it) == NodeKind::Default);
-        let defaults: Vec<bool> = values.rows().map(is_default).collect();
-        let value = |row: usize| defaults[row].then(|| format!("({expression})"));
-        defaults
-            .contains(&true)
-            .then(|| values.filled(statement, value))
+        with_default(statement, given, column)
     })
 }
 

@@ -133,6 +133,18 @@ pub fn sets_key(statement: &Statement<'_>, used: &RoutedTable<'_>) -> Result<boo
         let mut assigned = assigned.iter();
         assigned.find(|(name, _)| name.eq_ignore_case(column))
     };
+    // While a column of a vindex is renamed, the statement could set it by its other name.
+    let is_missing = |name: &&String| used.column(statement, name.as_bytes()).is_none();
+    let mut named = vschema.vindexes.iter().flat_map(|it| &it.columns);
+    if let Some(column) = named
+        .find(is_missing)
+        .filter(|_| !assigned.is_empty() && !used.columns(statement).is_empty())
+    {
+        return Err(Refusal::Definition(format!(
+            "table {} has no column {column}, but its vschema entry names it; if the column is being renamed, try again",
+            String::from_utf8_lossy(&used.name)
+        )));
+    }
     let others = vschema.vindexes.iter().skip(1).filter(|it| !it.is_owned);
     for column in others.flat_map(|it| &it.columns) {
         if find(column).is_some_and(|(_, value)| !is_same(statement, used, column, *value)) {

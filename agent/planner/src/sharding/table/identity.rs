@@ -15,9 +15,18 @@ use crate::sharding::refusal::{Refusal, construct};
 use crate::sharding::sql::literal::{Key, stored_literal};
 use crate::sharding::table;
 
-/// The primary key columns, plus the sharding columns.
+/// The columns of the primary key, or else of a unique key without NULL, plus the sharding columns.
 pub fn columns(statement: &Statement<'_>, used: &RoutedTable<'_>) -> Result<Vec<String>, Refusal> {
-    let Some(primary) = table::keys(statement, used)?.primary() else {
+    let keys = table::keys(statement, used)?;
+    let is_required = |name: &String| {
+        used.column(statement, name.as_bytes())
+            .is_some_and(|it| !it.is_nullable && !it.is_generated)
+    };
+    let mut others = keys.unique.iter();
+    let Some(primary) = keys
+        .primary()
+        .or(others.find(|it| it.is_plain && it.columns.iter().all(is_required)))
+    else {
         return construct(format!(
             "this write to table {} over several shards, because it needs a primary key to identify the rows; add one",
             String::from_utf8_lossy(&used.name)
@@ -43,6 +52,9 @@ pub fn id<'v>(
     used: &RoutedTable<'_>,
     value: impl Fn(&str) -> Option<&'v [u8]>,
 ) -> Result<KeyspaceId, Refusal> {
+    if let Some(id) = used.table.and_then(|it| it.fixed_id()) {
+        return Ok(id);
+    }
     let Some(primary) = used.table.and_then(|it| it.primary()) else {
         return construct(
             "this write to a table without a primary vindex; add one with ALTER VSCHEMA ON table ADD VINDEX",

@@ -56,16 +56,9 @@ fn table(text: &str) -> (String, Vec<Column>, Keys) {
         let name = it.split(':').next().unwrap_or_default();
         ("PRIMARY".to_owned(), name.to_owned())
     });
-    let mut pairs: Vec<_> = pairs.collect();
-    if name == "user" {
-        pairs.push((String::new(), String::new()));
-    }
+    let keys = Keys::of_rows(pairs);
     let columns = key.split_whitespace().chain(rest.split_whitespace());
-    (
-        name.to_owned(),
-        columns.map(column).collect(),
-        Keys::of_rows(pairs),
-    )
+    (name.to_owned(), columns.map(column).collect(), keys)
 }
 
 impl Catalog for Shop {

@@ -183,6 +183,19 @@ fn show(plan: &Plan) -> String {
                         StepKind::TakeOver { old: it, .. } => {
                             format!("takes over: {}\n", it.vindex)
                         }
+                        StepKind::Unique(it) => format!(
+                            "check unique key {}: {} rows\n",
+                            it.search.key,
+                            it.rows.len()
+                        ),
+                        StepKind::Cascade(it) => {
+                            format!("cascade: {}\n", String::from_utf8_lossy(&it.sql))
+                        }
+                        StepKind::Forbid(it) => {
+                            format!("forbid: {}\n", String::from_utf8_lossy(&it.0.sql))
+                        }
+                        StepKind::Fail(error) => format!("fail: {error}\n"),
+                        StepKind::Warn(error) => format!("warn: {error}\n"),
                         StepKind::RaiseSequence { sequence, .. } => {
                             format!("raises {}\n", String::from_utf8_lossy(&sequence.table))
                         }

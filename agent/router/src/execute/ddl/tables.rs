@@ -12,18 +12,16 @@ use vt_planner::sharding::{
 use vt_sql::splice::{qualified, quoted};
 use vt_vschema::CompiledKeyspace;
 
-use super::{DdlRun, Defined, warning};
+use super::keys::{KeyValidator, UNCHECKABLE};
+use super::{DdlRun, Defined, run_own_ddl, warning};
 use crate::backend::Failure;
 
 use crate::catalog::Home;
 use crate::catalog::sequences::lease;
-use crate::definitions::{Inspector, Renaming, send_change};
+use crate::definitions::{Inspector, VschemaSteps, send_change};
 use crate::error::RouterError;
 use crate::execute::sequences::{Sequences, counter_of};
 use crate::execute::{DUPLICATE_ENTRY, Executor, ServerStatement};
-
-/// The planner's error codes for a query that is too large, or that it cannot run.
-const UNCHECKABLE: [u16; 2] = [1104, 1235];
 
 #[derive(Debug)]
 pub struct TableDdl {
@@ -77,56 +75,38 @@ impl<'a> DdlRun<'_, 'a> {
         &mut self,
         tables: &TableDdl,
     ) -> Result<(Vec<u8>, Option<Changes>), Failure> {
-        let (ddl, changes, keyspace) = (self.ddl, &tables.changes, self.ddl.keyspace.as_str());
-        let (mut all, mut renaming) = (Vec::new(), Renaming::default());
-        // The planner reads a table's columns from the first shard. So that shard adds columns last and drops them
-        // first, and after a partial failure all shards have the columns that the planner sees.
-        let mut order: Vec<usize> = (0..ddl.statements.len()).collect();
-        if changes.verb == Verb::AlterTable
-            && !changes.removes_columns()
-            && changes.renames.is_empty()
-        {
-            order.rotate_left(1);
-        }
-        let was_there = self.has_created_table(tables).await?;
+        let (changes, was_there) = (&tables.changes, self.has_created_table(tables).await?);
+        let (mut all, mut steps, mut vschema) = (
+            Vec::new(),
+            VschemaSteps::default(),
+            Rc::clone(&tables.vschema),
+        );
         if !tables.is_temporary {
             let inspector = self.inspector()?;
-            all = inspector.check_statement(changes, &tables.vschema).await?;
-            renaming = inspector.plan_renames(changes, &tables.vschema).await?;
-            inspector.skip_finished_shards(changes, &mut order).await?;
+            let mut draft = inspector.draft(&tables.vschema);
+            let entry = inspector.plan_entry(changes, &mut draft, true).await?;
+            vschema = Rc::new(draft.compiled);
+            all = inspector.check_statement(changes, &vschema).await?;
+            steps = entry.and(inspector.plan_renames(changes, &vschema).await?);
         }
-        let mut total = Changes::default();
-        for facts in &all {
-            let Some(entry) = tables.vschema.table(&facts.name) else {
-                continue;
-            };
-            let checks = self
-                .inspector()?
-                .unique_checks(changes, facts, entry)
-                .await?;
-            for check in checks {
-                total.add(match check {
-                    UniqueCheck::Search(key) => self.check_unique(facts, &key).await?,
-                    UniqueCheck::Warn(text) => warning(text),
-                });
-            }
-        }
-        self.change_vschema(&renaming.before).await?;
-        let define =
-            async |executor: &mut Executor<'a>| DdlRun { executor, ddl }.define_in(order).await;
+        let mut total = self.check_unique_keys(tables, &all).await?;
+        let (run, vschema) = (&mut *self, &*vschema);
+        let keys = if tables.is_temporary {
+            None
+        } else {
+            Box::pin(KeyValidator { run, vschema }.before(changes)).await?
+        };
+        self.change_vschema(&steps.before).await?;
+        let skips_checks = keys.as_ref().is_some_and(|it| it.skips_checks);
         let Defined {
             answer,
             changes: done,
-        } = match changes.verb {
-            // Use one timestamp for all shards, because the default of a new column may be NOW().
-            Verb::AlterTable => Box::pin(self.executor.at_one_time(define)).await?,
-            _ => Box::pin(define(self.executor)).await?,
-        };
-        self.executor.worker.catalog.forget(keyspace);
+        } = Box::pin(self.define_tables(tables, skips_checks)).await?;
+        self.executor.worker.catalog.forget(&self.ddl.keyspace);
         let rest = if done.is_some() {
-            &renaming.after
+            &steps.after
         } else {
-            &renaming.undo
+            &steps.undo
         };
         self.change_vschema(rest).await?;
         let Some(done) = done else {
@@ -137,7 +117,10 @@ impl<'a> DdlRun<'_, 'a> {
         if tables.is_temporary {
             self.follow_temporary_tables(tables).await?;
         } else if !existed {
-            total.add(self.follow_tables(tables, &all, &renaming).await?);
+            total.add(self.follow_tables(tables, vschema, &all, &steps).await?);
+        }
+        if let Some(keys) = &keys {
+            Box::pin(KeyValidator { run: self, vschema }.after(changes, keys)).await?;
         }
         if let Some(source) = tables.source.as_ref().filter(|_| !existed) {
             let filled = self.fill_table(tables, source).await;
@@ -147,6 +130,80 @@ impl<'a> DdlRun<'_, 'a> {
             total.add(filled?);
         }
         Ok((answer, Some(total)))
+    }
+
+    /// Runs the DDL in the shards that have not run it yet.
+    async fn define_tables(
+        &mut self,
+        tables: &TableDdl,
+        skips_checks: bool,
+    ) -> Result<Defined, Failure> {
+        let (ddl, changes) = (self.ddl, &tables.changes);
+        // The planner reads a table's columns from the first shard. So that shard adds columns last and drops them
+        // first, and after a partial failure all shards have the columns that the planner sees.
+        let mut order: Vec<usize> = (0..ddl.statements.len()).collect();
+        if changes.verb == Verb::AlterTable
+            && !changes.removes_columns()
+            && changes.renames.is_empty()
+        {
+            order.rotate_left(1);
+        }
+        if !tables.is_temporary {
+            self.inspector()?
+                .skip_finished_shards(changes, &mut order)
+                .await?;
+        }
+        let define =
+            async |executor: &mut Executor<'a>| DdlRun { executor, ddl }.define_in(order).await;
+        if changes.verb != Verb::AlterTable {
+            return Box::pin(define(self.executor)).await;
+        }
+        // Use one timestamp for all shards, because the default of a new column may be NOW().
+        let define =
+            async |executor: &mut Executor<'a>| Box::pin(executor.at_one_time(define)).await;
+        if skips_checks {
+            self.executor
+                .with_setting((b"foreign_key_checks", b"OFF"), define)
+                .await
+        } else {
+            define(self.executor).await
+        }
+    }
+
+    /// Searches all shards for rows that a new or converted unique key would make duplicates. Returns warnings.
+    async fn check_unique_keys(
+        &mut self,
+        tables: &TableDdl,
+        all: &[TableFacts],
+    ) -> Result<Changes, Failure> {
+        let mut total = Changes::default();
+        for facts in all {
+            let Some(entry) = tables.vschema.table(&facts.name) else {
+                continue;
+            };
+            for check in self
+                .inspector()?
+                .unique_checks(&tables.changes, facts, entry)
+                .await?
+            {
+                match check {
+                    UniqueCheck::Search(key) => total.add(self.check_unique(facts, &key).await?),
+                    // All rows are checked against a new key afterwards.
+                    UniqueCheck::Warn(text) if text == ddl::NOT_CHECKED => {}
+                    UniqueCheck::Warn(text) => total.add(warning(text)),
+                }
+            }
+        }
+        Ok(total)
+    }
+
+    /// Ends the transaction of the router's own queries, whose locks would block DDL.
+    pub(super) async fn end_reads(&mut self) -> Result<(), Failure> {
+        self.executor.close_snapshot().await;
+        if self.executor.state.is_in_transaction() {
+            self.executor.commit_silently().await?;
+        }
+        Ok(())
     }
 
     pub(super) fn inspector(&self) -> Result<Inspector<'_>, RouterError> {
@@ -202,11 +259,7 @@ impl<'a> DdlRun<'_, 'a> {
         );
         let names: Vec<&str> = key.iter().map(|it| it.column.name.as_str()).collect();
         let found = self.first_row(sql.as_bytes()).await;
-        self.executor.close_snapshot().await;
-        if self.executor.state.is_in_transaction() {
-            // Without autocommit, the query has begun a transaction whose locks would block the DDL.
-            self.executor.commit_silently().await?;
-        }
+        self.end_reads().await?;
         match found {
             Ok(None) => Ok(Changes::default()),
             Ok(Some(row)) => {
@@ -257,8 +310,9 @@ impl<'a> DdlRun<'_, 'a> {
     async fn follow_tables(
         &mut self,
         tables: &TableDdl,
+        vschema: &CompiledKeyspace,
         all: &[TableFacts],
-        renaming: &Renaming,
+        steps: &VschemaSteps,
     ) -> Result<Changes, Failure> {
         let (changes, mut total) = (&tables.changes, Changes::default());
         let keyspace = self.ddl.keyspace.as_str();
@@ -267,8 +321,17 @@ impl<'a> DdlRun<'_, 'a> {
             .tables
             .iter()
             .filter(|_| changes.verb == Verb::RemoveRows);
-        for name in emptied.chain(&renaming.emptied) {
-            if let Some(entry) = tables.vschema.table(name) {
+        steps.warnings.iter().for_each(|it| total.add(warning(it)));
+        for name in &steps.unused_tables {
+            let sql = [
+                b"DROP TABLE IF EXISTS ",
+                &qualified(keyspace, name.as_bytes())[..],
+            ]
+            .concat();
+            Box::pin(run_own_ddl(self.executor, &sql)).await?;
+        }
+        for name in emptied.chain(&steps.emptied) {
+            if let Some(entry) = vschema.table(name) {
                 total.add(self.clear_lookups(name, entry).await?);
             }
         }
@@ -278,7 +341,7 @@ impl<'a> DdlRun<'_, 'a> {
             total.add(self.retype_lookups(name).await?);
         }
         for facts in all {
-            let Some(entry) = tables.vschema.table(&facts.name) else {
+            let Some(entry) = vschema.table(&facts.name) else {
                 continue;
             };
             let is_empty = changes.verb != Verb::AlterTable
@@ -309,11 +372,6 @@ impl<'a> DdlRun<'_, 'a> {
                         .await?
                 }
                 (None, None) => {}
-            }
-            if !changes.unique_keys.is_empty() {
-                let inspector = self.inspector()?;
-                let unenforced = inspector.unenforced_keys(&facts.name, entry).await?;
-                unenforced.iter().for_each(|it| total.add(warning(it)));
             }
         }
         for (_, to) in changes.renames.iter().filter(|_| tables.shards.len() > 1) {

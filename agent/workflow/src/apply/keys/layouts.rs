@@ -2,7 +2,6 @@
 
 use std::collections::BTreeSet;
 
-use vt_planner::ddl::check_foreign_keys;
 use vt_proto::wire::WorkflowCheckResult as Checked;
 use vt_sql::base_table::NOT_A_VIEW;
 
@@ -39,13 +38,6 @@ pub async fn problems(session: &mut Session, job: &Job, extent: Extent) -> Resul
     checked.problems.extend(layouts.program_problems(&ties));
     for name in copied {
         let (table, problems) = (session.table(name).await?, &mut checked.problems);
-        for constraint in session.constraints(name).await? {
-            problems
-                .extend(check_foreign_keys(&constraint, &name.table, &layouts.new.vschema).err());
-        }
-        if extent == Extent::Keyspace {
-            checked.warnings.extend(layouts.warnings(&table));
-        }
         let [mut flow, back] = match layouts.flows(&table) {
             Ok(flows) => flows,
             Err(problem) => {
@@ -59,6 +51,7 @@ pub async fn problems(session: &mut Session, job: &Job, extent: Extent) -> Resul
         }
         if extent == Extent::Keyspace {
             problems.extend(layouts.check_ties(&table, &ties).err());
+            problems.extend(layouts.key_problems(&table, &ties));
         }
         let copies = if flow.sharding.is_some() {
             1

@@ -4,8 +4,10 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use mysql_async::{Conn, Row, prelude::Queryable as _};
-use vt_advisor::{ForeignKey, Index, Schema, Spread, Table, can_shard_by};
+use vt_advisor::{Index, Schema, Spread, Table, can_shard_by};
+use vt_planner::ddl::{Program, Programs};
 use vt_planner::sharding::Column;
+use vt_planner::sharding::Keys;
 use vt_sql::{IgnoreCase, splice::quoted_name};
 
 use crate::{
@@ -36,46 +38,23 @@ pub async fn read(login: &Login, keyspace: &str) -> anyhow::Result<Schema> {
         ..Schema::default()
     };
     let own = vt_sql::value::string("utf8mb4", keyspace.as_bytes());
-    for (kind, column, rest) in [
-        ("'view'", "table_name", "views WHERE table_schema"),
-        ("'trigger'", "trigger_name", "triggers WHERE trigger_schema"),
-        (
-            "LOWER(routine_type)",
-            "routine_name",
-            "routines WHERE routine_schema",
-        ),
-        ("'event'", "event_name", "events WHERE event_schema"),
-    ] {
-        let sql = format!("SELECT {kind}, {column} FROM information_schema.{rest} = {own}");
-        schema
-            .objects
-            .extend(reader.texts::<2>(&sql).await?.iter().map(|it| it.join(" ")));
-    }
+    let programs = reader.rows(&Programs::query(keyspace)).await?.into_iter();
+    schema.programs = Programs {
+        all: programs.filter_map(Program::of_row).collect(),
+        foreign_keys: Keys::of_catalog(reader.rows(&Keys::query_of_schema(keyspace)).await?)
+            .foreign,
+    };
+    let sql =
+        format!("SELECT event_name FROM information_schema.events WHERE event_schema = {own}");
+    schema.events = reader.texts::<1>(&sql).await?.concat();
     let sql = format!(
         "SELECT table_name, table_rows, data_length + index_length FROM information_schema.tables \
          WHERE table_schema = {own} AND table_type = 'BASE TABLE' ORDER BY 1"
     );
     let (tables, mut progress) = (reader.texts(&sql).await?, Progress::quietly());
-    let sql = format!(
-        "SELECT table_name, constraint_name, referenced_table_name, LOWER(column_name), LOWER(referenced_column_name) \
-         FROM information_schema.key_column_usage WHERE table_schema = {own} AND referenced_table_name IS NOT NULL \
-         ORDER BY 1, 2, ordinal_position"
-    );
-    let foreign_keys = reader.texts::<5>(&sql).await?;
     for [name, rows, bytes] in tables {
         progress.count(&format!("reading table {name}"));
-        let keys = foreign_keys
-            .chunk_by(|one, other| one[..2] == other[..2])
-            .filter(|it| it[0][0] == name);
-        let keys = keys.map(|parts| ForeignKey {
-            parent: parts[0][2].clone(),
-            columns: parts
-                .iter()
-                .map(|it| (it[3].clone(), it[4].clone()))
-                .collect(),
-        });
         let mut table = Table {
-            foreign_keys: keys.collect(),
             bytes: bytes.parse().unwrap_or(0),
             name,
             ..Table::default()

@@ -1,0 +1,60 @@
+//! Runs the check of a unique key that spans shards.
+
+use vt_planner::sharding::{KeyValues, UniqueCheck, UniqueSearch};
+
+use crate::questions::rows_of;
+use crate::servers::{ERRORS_OF_WAITING, Lookups, Row, Servers};
+
+/// MySQL's ER_LOCK_NOWAIT.
+const LOCKED: u16 = 3572;
+
+pub async fn check_unique<S: Servers>(
+    servers: &mut S,
+    check: &UniqueCheck,
+) -> Result<(), S::Error> {
+    let (search, mut stored) = (&check.search, Vec::new());
+    for (shard, query) in &check.queries {
+        let rows = rows_of(servers, query).await?.into_iter();
+        stored.extend(rows.map(|it| (*shard, it)));
+    }
+    let all = [&check.rows, &stored];
+    for rows in all.iter().flat_map(|it| it.chunks(UniqueSearch::ROWS_MAX)) {
+        // In the client's transaction the search would lock a gap in every shard, and block other INSERTs there. A
+        // READ UNCOMMITTED connection locks none. It must not wait, because the lock may be the client's own.
+        let before = servers.set_lookups(Lookups::Uncommitted);
+        let found = first_duplicate(servers, search, rows, " FOR SHARE NOWAIT").await;
+        servers.set_lookups(before);
+        match found.as_ref().map_err(S::error_code) {
+            Ok(None) => continue,
+            Ok(Some(_)) => {}
+            Err(Some(code)) if code == LOCKED || ERRORS_OF_WAITING.contains(&code) => {}
+            Err(_) => return found.map(drop),
+        }
+        if let Some(row) = first_duplicate(servers, search, rows, " FOR SHARE").await? {
+            return Err(search.duplicate(&row, rows, &servers.dialect().0).into());
+        }
+    }
+    Ok(())
+}
+
+/// A row of another shard with the values of one of `rows`. `lock` is the locking clause.
+pub async fn first_duplicate<S: Servers>(
+    servers: &mut S,
+    search: &UniqueSearch,
+    rows: &[(usize, KeyValues)],
+    lock: &str,
+) -> Result<Option<Row>, S::Error> {
+    for part in search.queries(rows, lock) {
+        // Without a LIMIT of its own, a UNION would obey the session's `sql_select_limit`.
+        let sql = [
+            b"SELECT * FROM (",
+            &part.text.bytes[..],
+            b") AS vt_rows LIMIT 1",
+        ]
+        .concat();
+        if let Some(row) = servers.query(Some(&part), sql).await?.rows.pop() {
+            return Ok(Some(row));
+        }
+    }
+    Ok(None)
+}

@@ -1,0 +1,376 @@
+//! Decides whether the triggers, routines and views of a keyspace give right results under a vschema.
+//!
+//! They run inside one server, without the router. So they may use only tables that are whole in the first shard, and
+//! then run there. They may also read reference tables.
+
+use std::collections::BTreeSet;
+
+use vt_sql::{
+    IgnoreCase,
+    ddl::{DdlStatement, ObjectKind, OnChange, Operation},
+    value::hex,
+};
+use vt_vschema::{CompiledKeyspace, CompiledTable, TableKind};
+
+use super::program_uses::Uses;
+use crate::sharding::ForeignKey;
+
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Program {
+    /// `trigger`, `procedure`, `function` or `view`; or `statement`, for a client's statement that calls a routine.
+    pub kind: String,
+    pub name: String,
+    /// The table of a trigger.
+    pub table: Option<String>,
+    pub body: Vec<u8>,
+}
+
+/// The stored programs of a keyspace, and its foreign keys.
+#[derive(Debug, Clone, Default)]
+pub struct Programs {
+    pub all: Vec<Program>,
+    pub foreign_keys: Vec<ForeignKey>,
+}
+
+/// What a program uses, itself or through the routines and views that it names.
+#[derive(Debug, Default)]
+pub struct Reach {
+    pub uses: Uses,
+    /// The tables that it uses through functions.
+    pub of_functions: BTreeSet<Vec<u8>>,
+}
+
+impl Program {
+    /// The program that a statement creates or replaces. Its body includes the parameters of a routine.
+    pub fn of(ddl: &DdlStatement<'_>) -> Option<Self> {
+        let kind = match (ddl.operation, ddl.object) {
+            (Operation::Create, ObjectKind::Trigger) => "trigger",
+            (Operation::Create, ObjectKind::Procedure) => "procedure",
+            (Operation::Create, ObjectKind::Function) => "function",
+            (Operation::Create | Operation::Alter, ObjectKind::View) => "view",
+            _ => return None,
+        };
+        let (name, sql) = (&ddl.names.first()?.name, ddl.words().sql);
+        let start = ddl
+            .trigger
+            .as_ref()
+            .map_or(name.span.end, |it| it.body.start);
+        Some(Program {
+            kind: kind.to_owned(),
+            name: name.text(),
+            table: ddl.on.as_ref().map(|it| it.name.text()),
+            body: sql.get(start..ddl.words().span().end)?.to_vec(),
+        })
+    }
+
+    pub fn of_statement(sql: &[u8]) -> Self {
+        Program {
+            kind: "statement".to_owned(),
+            body: sql.to_vec(),
+            ..Program::default()
+        }
+    }
+
+    /// Reads a row of [`Programs::query`].
+    pub fn of_row(row: Vec<Option<Vec<u8>>>) -> Option<Self> {
+        let text = |it: Vec<u8>| String::from_utf8_lossy(&it).into_owned();
+        let [kind, name, table, body] = <[_; 4]>::try_from(row).ok()?;
+        Some(Program {
+            kind: text(kind?),
+            name: text(name?),
+            table: table.map(text),
+            // A routine in another language has no SQL to read, like a body that is built at run time.
+            body: body.unwrap_or_else(|| b"EXECUTE s".to_vec()),
+        })
+    }
+}
+
+impl Programs {
+    /// The query for all programs of a schema.
+    pub fn query(schema: &str) -> String {
+        let schema = hex(schema.as_bytes());
+        let select = |items: [&str; 4], from: &str, owner: &str| {
+            let items = items.map(|it| format!("CAST({it} AS BINARY)")).join(", ");
+            format!(
+                "SELECT {items} FROM information_schema.{from} WHERE {owner}_schema = 0x{schema}"
+            )
+        };
+        let body = "IF(routine_body = 'SQL', routine_definition, NULL)";
+        [
+            select(
+                [
+                    "'trigger'",
+                    "trigger_name",
+                    "event_object_table",
+                    "action_statement",
+                ],
+                "triggers",
+                "trigger",
+            ),
+            select(
+                ["LOWER(routine_type)", "routine_name", "NULL", body],
+                "routines",
+                "routine",
+            ),
+            select(
+                ["'view'", "table_name", "NULL", "view_definition"],
+                "views",
+                "table",
+            ),
+        ]
+        .join(" UNION ALL ")
+    }
+
+    /// Adds a program, in place of one with its kind and name.
+    pub fn put(&mut self, program: Program) {
+        self.all
+            .retain(|it| it.kind != program.kind || !it.name.eq_ignore_case(&program.name));
+        self.all.push(program);
+    }
+
+    /// Follows a RENAME TABLE. A table takes its triggers and keys along; bodies keep the names that they have.
+    pub fn rename_tables(&mut self, renames: &[(Vec<u8>, Vec<u8>)]) {
+        let triggered = self.all.iter_mut().filter_map(|it| it.table.as_mut());
+        let keyed = self
+            .foreign_keys
+            .iter_mut()
+            .flat_map(|it| [&mut it.child, &mut it.parent]);
+        for name in triggered.chain(keyed) {
+            if let Some((_, to)) = renames.iter().find(|it| it.0 == name.as_bytes()) {
+                *name = String::from_utf8_lossy(to).into_owned();
+            }
+        }
+    }
+
+    pub fn reach(&self, program: &Program) -> Reach {
+        let (mut reach, mut seen) = (Reach::default(), BTreeSet::new());
+        // Each body comes with whether it is a view that is written to, and whether a function leads to it.
+        let mut open = vec![(&program.body, false, false)];
+        while let Some((body, is_written, is_of_function)) = open.pop() {
+            let uses = Uses::of(body);
+            for (index, other) in self.all.iter().enumerate() {
+                let has =
+                    |all: &BTreeSet<Vec<u8>>| all.iter().any(|it| it.eq_ignore_case(&other.name));
+                let (is_used, is_written) = match other.kind.as_str() {
+                    "view" => (has(&uses.tables), is_written || has(&uses.written)),
+                    "trigger" => (false, false),
+                    _ => (uses.routines.contains(&other.name.to_lower_name()), false),
+                };
+                let is_of_function = is_of_function || other.kind == "function";
+                if is_used && seen.insert((index, is_written, is_of_function)) {
+                    open.push((&other.body, is_written, is_of_function));
+                }
+            }
+            let all = &mut reach.uses;
+            reach
+                .of_functions
+                .extend(uses.tables.iter().filter(|_| is_of_function).cloned());
+            all.written.extend(if is_written {
+                uses.tables.clone()
+            } else {
+                uses.written
+            });
+            all.tables.extend(uses.tables);
+            all.has_user_variable |= uses.has_user_variable;
+            all.forbidden = all.forbidden.or(uses.forbidden);
+        }
+        reach
+    }
+
+    /// The reason why a program would give wrong results under the vschema, if there is one.
+    pub fn problem(&self, program: &Program, vschema: &CompiledKeyspace) -> Option<String> {
+        self.problem_of(program, &self.reach(program), vschema)
+    }
+
+    /// Like `problem`, for a caller that tries many vschemas.
+    pub fn problem_of(
+        &self,
+        program: &Program,
+        reach: &Reach,
+        vschema: &CompiledKeyspace,
+    ) -> Option<String> {
+        let reason = self.reason(program, reach, vschema)?;
+        Some(match program.kind.as_str() {
+            "statement" => format!("the statement, with the routines that it calls, {reason}"),
+            kind => format!("{kind} {} {reason}", program.name),
+        })
+    }
+
+    fn reason(
+        &self,
+        program: &Program,
+        reach: &Reach,
+        vschema: &CompiledKeyspace,
+    ) -> Option<String> {
+        let (uses, shown) = (&reach.uses, |it: &[u8]| {
+            String::from_utf8_lossy(it).into_owned()
+        });
+        // The router plans the query of a view, and may run it in any shard.
+        if program.kind == "view" {
+            let table = shown(reach.of_functions.first()?);
+            return Some(format!(
+                "calls a function that uses table {table}; put the function's query into the view"
+            ));
+        } else if let Some(what) = uses.forbidden {
+            return Some(format!(
+                "has {what}; send its statements from the application"
+            ));
+        }
+        let own = program
+            .table
+            .as_ref()
+            .map(|it| (it, entry(vschema, it.as_bytes())));
+        for name in &uses.tables {
+            let (table, is_written, name) = (
+                entry(vschema, name),
+                uses.written.contains(name),
+                shown(name),
+            );
+            let is_copied = table.kind == TableKind::Reference { source: None };
+            let verb = if is_written { "writes to" } else { "reads" };
+            if is_copied && !is_written {
+                continue;
+            } else if is_copied
+                || !table.is_in_first_shard()
+                || is_written && table.auto_increment.is_some()
+            {
+                return Some(format!(
+                    "{verb} table {name}, and would see only one shard of it; leave {name} without a vschema entry, or send the statements from the application"
+                ));
+            } else if let Some((own, _)) = own.filter(|it| !it.1.is_in_first_shard()) {
+                return Some(format!(
+                    "of {own} {verb} table {name}, which is only in the first shard; leave {own} without a vschema entry too, or do that in the application"
+                ));
+            } else if is_written && let Some(key) = self.spanning_key(&name, vschema) {
+                return Some(format!(
+                    "writes to table {name}, which would bypass the router's checks of foreign key {}; leave both {} and {} without a vschema entry",
+                    key.name, key.child, key.parent
+                ));
+            }
+        }
+        let (own, _) = own.filter(|_| !uses.written.is_empty())?;
+        let mut keys = self.foreign_keys.iter();
+        let key = keys.find(|it| {
+            vschema.is_same_table(it.child.as_bytes(), own.as_bytes()) && spans(it, vschema)
+        })?;
+        Some(format!(
+            "writes to other tables, which the router cannot allow together with foreign key {} of {own}; leave {} without a vschema entry, or make it a reference table",
+            key.name, key.parent
+        ))
+    }
+
+    /// A foreign key that spans shards, and that a write to this table or one of its cascades may have to obey.
+    fn spanning_key(&self, table: &str, vschema: &CompiledKeyspace) -> Option<&ForeignKey> {
+        let mut reached = vec![table];
+        let mut next = 0;
+        while let Some(table) = reached.get(next).copied() {
+            let is_it = |name: &String| vschema.is_same_table(name.as_bytes(), table.as_bytes());
+            for key in &self.foreign_keys {
+                if (is_it(&key.parent) || next == 0 && is_it(&key.child)) && spans(key, vschema) {
+                    return Some(key);
+                }
+                let cascades = [true, false].map(|it| key.action(it)) != [OnChange::Restrict; 2];
+                if is_it(&key.parent) && cascades && !reached.contains(&key.child.as_str()) {
+                    reached.push(&key.child);
+                }
+            }
+            next += 1;
+        }
+        None
+    }
+
+    pub fn problems(&self, vschema: &CompiledKeyspace) -> Vec<String> {
+        self.all
+            .iter()
+            .filter_map(|it| self.problem(it, vschema))
+            .collect()
+    }
+}
+
+fn entry<'a>(vschema: &'a CompiledKeyspace, table: &[u8]) -> &'a CompiledTable {
+    vschema.table(table).unwrap_or(CompiledTable::unlisted())
+}
+
+fn spans(key: &ForeignKey, vschema: &CompiledKeyspace) -> bool {
+    let [child, parent] = [&key.child, &key.parent].map(|it| entry(vschema, it.as_bytes()));
+    key.spans_shards(child, parent) && !child.waives(&key.name)
+}
+
+#[cfg(test)]
+mod tests {
+    use vt_vschema::Keyspace;
+
+    use super::*;
+
+    fn program(head: &str, body: &str) -> Program {
+        let mut words = head.split(' ').map(str::to_owned);
+        Program {
+            kind: words.next().unwrap(),
+            name: words.next().unwrap(),
+            table: words.next(),
+            body: body.into(),
+        }
+    }
+
+    #[test]
+    fn a_program_may_use_only_tables_in_the_first_shard_and_read_reference_tables() {
+        let vschema = r#"{"sharded": true, "vindexes": {"hash": {"type": "hash"}}, "tables": {"land": {"type": "reference"},
+            "first": {"pinned": "00"}, "spread": {"column_vindexes": [{"column": "id", "name": "hash"}]}}}"#;
+        let vschema = Keyspace::parse(vschema)
+            .unwrap()
+            .document
+            .compile()
+            .unwrap();
+        let key = |child: &str, parent: &str, rule: &str| ForeignKey {
+            name: format!("{child}_{parent}"),
+            child: child.to_owned(),
+            parent: parent.to_owned(),
+            delete_rule: rule.to_owned(),
+            ..ForeignKey::default()
+        };
+        let programs = Programs {
+            all: vec![
+                program("view wide", "select 1 from `s`.`spread`"),
+                program("procedure inner_one", "SELECT 1 FROM wide"),
+                program("function total", "RETURN (SELECT COUNT(*) FROM home)"),
+            ],
+            foreign_keys: vec![
+                key("spread", "shop", ""),
+                key("shop", "mall", "CASCADE"),
+                key("note", "spread", ""),
+            ],
+        };
+        for (head, body, expected) in [
+            (
+                "procedure p",
+                "INSERT INTO first SELECT total() FROM land, shop",
+                "",
+            ),
+            ("trigger g home", "INSERT INTO first VALUES (1)", ""),
+            ("trigger g spread", "SET NEW.a = (SELECT 1 FROM land)", ""),
+            ("view v", "select 1 from spread", ""),
+            ("procedure p", "CALL Inner_one()", "reads table spread"),
+            ("procedure p", "DELETE FROM land", "writes to table land"),
+            ("procedure p", "DELETE FROM mall", "foreign key spread_shop"),
+            (
+                "trigger g spread",
+                "SET NEW.a = total()",
+                "of spread reads table home",
+            ),
+            (
+                "trigger g note",
+                "DELETE FROM home",
+                "foreign key note_spread",
+            ),
+            ("view v", "select total()", "calls a function"),
+        ] {
+            let problem = programs
+                .problem(&program(head, body), &vschema)
+                .unwrap_or_default();
+            assert!(
+                problem.contains(expected) && problem.is_empty() == expected.is_empty(),
+                "{body}: {problem}"
+            );
+        }
+    }
+}

@@ -1,0 +1,74 @@
+//! Reads the triggers, routines and views of a keyspace, and refuses changes after which one would give wrong results.
+
+use vt_planner::ddl::{Changes, Program, Programs};
+use vt_planner::sharding::Keys;
+use vt_vschema::CompiledKeyspace;
+
+use super::{Inspector, refusal};
+use crate::backend::Failure;
+
+/// Fails for the first problem that `before` did not have. Older ones must not block the change that removes them.
+fn refuse_new(before: &[String], after: Vec<String>) -> Result<(), Failure> {
+    let new = after.into_iter().find(|it| !before.contains(it));
+    new.map_or(Ok(()), |it| Err(refusal(it)))
+}
+
+impl Inspector<'_> {
+    /// `adds_one`: the caller will add a program, which needs the foreign keys even if there is no other.
+    pub async fn programs(&self, adds_one: bool) -> Result<Programs, Failure> {
+        let shard = self.any_shard();
+        let rows = self
+            .catalog_at(shard, Programs::query(&shard.schema))
+            .await?;
+        let mut programs = Programs {
+            all: rows.into_iter().filter_map(Program::of_row).collect(),
+            foreign_keys: Vec::new(),
+        };
+        if adds_one || programs.all.iter().any(|it| it.kind != "view") {
+            let rows = self
+                .catalog_at(shard, Keys::query_of_schema(&shard.schema))
+                .await?;
+            programs.foreign_keys = Keys::of_catalog(rows).foreign;
+        }
+        Ok(programs)
+    }
+
+    pub(super) async fn check_programs_after_ddl(
+        &self,
+        changes: &Changes,
+        vschema: &CompiledKeyspace,
+    ) -> Result<(), Failure> {
+        let keys = changes.foreign_keys();
+        if changes.program.is_none() && keys.is_empty() && changes.renames.is_empty() {
+            return Ok(());
+        }
+        let mut programs = self.programs(changes.program.is_some()).await?;
+        let (mut before, mut renamed) = (programs.problems(vschema), vschema.clone());
+        programs.foreign_keys.extend(keys);
+        if let Some(program) = &changes.program {
+            before.retain(|it| !it.starts_with(&format!("{} {} ", program.kind, program.name)));
+            programs.put(program.clone());
+        }
+        programs.rename_tables(&changes.renames);
+        for (from, to) in changes
+            .renames
+            .iter()
+            .filter(|it| vschema.table(&it.1).is_none())
+        {
+            vschema
+                .table(from)
+                .into_iter()
+                .for_each(|it| renamed.set_table(to, it.clone()));
+        }
+        refuse_new(&before, programs.problems(&renamed))
+    }
+
+    pub(super) async fn check_programs(
+        &self,
+        before: &CompiledKeyspace,
+        after: &CompiledKeyspace,
+    ) -> Result<(), Failure> {
+        let programs = self.programs(false).await?;
+        refuse_new(&programs.problems(before), programs.problems(after))
+    }
+}

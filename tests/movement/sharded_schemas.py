@@ -1,0 +1,101 @@
+"""Shards an application's schema in place with the suggested vschema, and moves half of the shards to a second replica set.
+
+Every table has the few rows of `real_schemas`. Afterwards the application's writes must act as on a plain server.
+"""
+
+import json
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+
+import pymysql
+
+from .cluster import SECOND, USER, Cluster
+from .copies import plain_server
+from .expect import Failure, equal, same_rows
+from .names import quoted
+from .real_schemas import PLAIN_SETTINGS, ROWS, Application, value
+from .session import Session
+from .stage import Stage
+from .workflow import Workflow
+
+BROKEN_KEY, UNSUPPORTED = {1062, 1451, 1452, 1761, 1762}, 1235
+WRITES = 400
+
+
+def outcome(session: Session, sql: str) -> object:
+    try:
+        return session.run(sql)
+    except pymysql.MySQLError as error:
+        return "broken key" if error.args[0] in BROKEN_KEY else error.args[: 1 + (error.args[0] == UNSUPPORTED)]
+
+
+class ShardedApplication(Application):
+    refusals = 0
+
+    def run(self, sql: str) -> None:
+        found = outcome(self.session, sql)
+        if isinstance(found, tuple) and found[0] == UNSUPPORTED:
+            self.refusals += 1
+            print(f"    refused: {sql:.100}: {found[1]:.250}")
+        else:
+            equal(found, outcome(self.plain, sql), f"the outcome of {sql:.200}")
+
+
+def compare(application: Application) -> None:
+    for table in application.tables:
+        sql = f"SELECT * FROM {quoted(table)}"
+        same_rows(application.session.rows(sql), application.plain.rows(sql), f"table {table}")
+
+
+def record(application: Application, file: Path) -> None:
+    """The workload reads one row of each table by its first column."""
+    cluster, columns = application.stage.cluster, application.columns
+    arguments = ("queries", "record", application.name, f"--user={USER}", "--for=3s", str(file))
+    with ThreadPoolExecutor() as pool:
+        recording = pool.submit(cluster.vtctl, *arguments, variables={"VT_PASSWORD": cluster.password})
+        while not recording.done():
+            for table, ((column, kind), *_) in columns.items():
+                application.session.rows(f"SELECT * FROM {quoted(table)} WHERE {column} = {value(kind, 1)}")
+        recording.result()
+
+
+def shard(application: Application) -> dict[str, dict]:
+    """Returns the vschema's entries."""
+    stage, name = application.stage, application.name
+    record(application, load := stage.cluster.folder / f"{name}.load")
+    options = (f"--user={USER}", f"--load={load}", "--shards=4", "--sets=2")
+    best = stage.cluster.vtctl("vschema", "suggest", name, *options, variables={"VT_PASSWORD": stage.cluster.password})[0]
+    print("".join(f"    {it}\n" for it in best["report"]["hints"] if "cannot be sharded" in it), end="")
+    stage.cluster.vtctl("keyspace", "shard", name, "--shards=4", "--vschema=-", "--no-wait", stdin=json.dumps(best["vschema"]))
+    Workflow(stage.cluster, name).switch_and_complete()
+    stage.move(f"{name}/80-c0 {name}/c0-", SECOND).switch_and_complete()
+    return best["vschema"]["tables"]
+
+
+def play_schema(stage: Stage, socket: str, file: Path) -> str:
+    application = ShardedApplication(stage, socket, file)
+    application.run("SET foreign_key_checks = 0")
+    for table in application.tables:
+        application.run(application.insertion(table, list(range(1, ROWS + 1))))
+    application.run("SET foreign_key_checks = 1")
+    entries = shard(application)
+    compare(application)
+    same_rows(application.session.rows("SHOW FULL TABLES"), application.plain.rows("SHOW FULL TABLES"), "the tables and views")
+    for table in application.dice.choices(application.tables, k=WRITES):
+        application.write(table, application.relatives(table))
+    compare(application)
+    spread = [it for it in application.tables if "column_vindexes" in entries.get(it, {})]
+    return f"{len(spread)} of {len(application.tables)} tables are spread; {application.refusals} of {WRITES} writes were refused"
+
+
+def play(cluster: Cluster, files: list[Path]) -> bool:
+    is_right = True
+    with plain_server(cluster, *PLAIN_SETTINGS) as socket:
+        for file in files:
+            try:
+                with Stage(cluster) as stage:
+                    print(f"{file.name}: {play_schema(stage, socket, file)}", flush=True)
+            except (Failure, pymysql.MySQLError) as failure:
+                is_right = False
+                print(f"{file.name}: FAILED: {str(failure):.1500}", flush=True)
+    return is_right
