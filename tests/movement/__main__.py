@@ -16,7 +16,7 @@ from pathlib import Path
 
 import pymysql
 
-from . import commit_times, move_times, real_schemas, scenarios, sharded_schemas
+from . import commit_times, key_times, move_times, real_schemas, scenarios, sharded_schemas
 from .cluster import Cluster
 from .expect import Failure, NotPlayed
 from .stage import SCENARIOS, Scenario, Stage
@@ -77,6 +77,7 @@ def main() -> int:
     parser = argparse.ArgumentParser(prog="tests/movement/run")
     parser.add_argument("numbers", nargs="*", type=int, metavar="SCENARIO_NUMBER")
     parser.add_argument("--list", action="store_true", help="name the scenarios, and play none")
+    parser.add_argument("--time-keys", action="store_true", help="measure what keys over shards cost, and play no scenario")
     parser.add_argument("--time-commits", action="store_true", help="measure atomic commits, and play no scenario")
     parser.add_argument("--time-moves", type=int, metavar="MIB", help="measure moves of so much data, and play no scenario")
     parser.add_argument("--shard", action="store_true", help="with --schemas: shard each schema as the advisor suggests, and move half of it")
@@ -102,11 +103,13 @@ def main() -> int:
             if not is_right:
                 keep_logs(cluster, "schemas")
         return int(not is_right)
-    if arguments.time_commits or arguments.time_moves:
+    if arguments.time_commits or arguments.time_keys or arguments.time_moves:
         # On a real disk, because a commit mostly waits for fsync.
-        with running_cluster(wants_own_mount=False) as cluster, Stage(cluster) as stage:
+        with running_cluster(wants_own_mount=False, shape=(2, 2) if arguments.time_keys else (2, 3)) as cluster, Stage(cluster) as stage:
             if arguments.time_commits:
                 commit_times.measure(stage)
+            elif arguments.time_keys:
+                key_times.measure(stage)
             else:
                 move_times.measure(stage, arguments.time_moves)
         return 0

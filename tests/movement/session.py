@@ -12,9 +12,8 @@ HOST = "127.0.0.1"
 
 class Session:
     def __init__(self, **address: Any) -> None:
-        self.connection = pymysql.connect(
-            autocommit=True, ssl_disabled=True, read_timeout=PATIENCE_SECONDS, max_allowed_packet=1 << 30, **address
-        )
+        options = {"read_timeout": PATIENCE_SECONDS, **address}
+        self.connection = pymysql.connect(autocommit=True, ssl_disabled=True, max_allowed_packet=1 << 30, **options)
 
     def __enter__(self) -> Self:
         return self

@@ -4,6 +4,7 @@ Every table has the few rows of `real_schemas`. Afterwards the application's wri
 """
 
 import json
+import os
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
@@ -20,6 +21,7 @@ from .workflow import Workflow
 
 BROKEN_KEY, UNSUPPORTED = {1062, 1451, 1452, 1761, 1762}, 1235
 WRITES = 400
+SUGGEST_OPTIONS = os.environ.get("MOVEMENT_SUGGEST", "").split()
 
 
 def outcome(session: Session, sql: str) -> object:
@@ -64,11 +66,15 @@ def shard(application: Application) -> dict[str, dict]:
     stage, name = application.stage, application.name
     record(application, load := stage.cluster.folder / f"{name}.load")
     options = (f"--user={USER}", f"--load={load}", "--shards=4", "--sets=2")
-    best = stage.cluster.vtctl("vschema", "suggest", name, *options, variables={"VT_PASSWORD": stage.cluster.password})[0]
+    best = stage.cluster.vtctl("vschema", "suggest", name, *options, *SUGGEST_OPTIONS, variables={"VT_PASSWORD": stage.cluster.password})[0]
     print("".join(f"    {it}\n" for it in best["report"]["hints"] if "cannot be sharded" in it), end="")
     stage.cluster.vtctl("keyspace", "shard", name, "--shards=4", "--vschema=-", "--no-wait", stdin=json.dumps(best["vschema"]))
     Workflow(stage.cluster, name).switch_and_complete()
-    stage.move(f"{name}/80-c0 {name}/c0-", SECOND).switch_and_complete()
+    # The first shard has the tables that are not spread, and their programs. It is split, and is among those that move.
+    split = stage.cluster.vtctl("shard", "split", f"{name}/-40", "--postpone", "--no-wait")
+    for command in ("switch", "complete"):
+        stage.cluster.vtctl("workflow", command, str(split["id"]))
+    stage.move(f"{name}/-20 {name}/20-40 {name}/40-80", SECOND).switch_and_complete()
     return best["vschema"]["tables"]
 
 
@@ -85,6 +91,7 @@ def play_schema(stage: Stage, socket: str, file: Path) -> str:
         application.write(table, application.relatives(table))
     compare(application)
     spread = [it for it in application.tables if "column_vindexes" in entries.get(it, {})]
+    print(f"    not spread: {', '.join(it for it in application.tables if it not in spread):.1500}")
     return f"{len(spread)} of {len(application.tables)} tables are spread; {application.refusals} of {WRITES} writes were refused"
 
 

@@ -1,8 +1,8 @@
 //! Runs the check of a unique key that spans shards.
 
-use vt_planner::sharding::{KeyValues, UniqueCheck, UniqueSearch};
+use vt_planner::sharding::{KeyValues, Refusal, UniqueCheck, UniqueSearch};
 
-use crate::questions::rows_of;
+use crate::literals::rows_of;
 use crate::servers::{ERRORS_OF_WAITING, Lookups, Row, Servers};
 
 /// MySQL's ER_LOCK_NOWAIT.
@@ -17,12 +17,20 @@ pub async fn check_unique<S: Servers>(
         let rows = rows_of(servers, query).await?.into_iter();
         stored.extend(rows.map(|it| (*shard, it)));
     }
-    let all = [&check.rows, &stored];
-    for rows in all.iter().flat_map(|it| it.chunks(UniqueSearch::ROWS_MAX)) {
+    let given = check
+        .rows
+        .chunks(UniqueSearch::ROWS_MAX)
+        .map(|it| (it, false));
+    for (rows, are_computed) in
+        given.chain(stored.chunks(UniqueSearch::ROWS_MAX).map(|it| (it, true)))
+    {
         // In the client's transaction the search would lock a gap in every shard, and block other INSERTs there. A
         // READ UNCOMMITTED connection locks none. It must not wait, because the lock may be the client's own.
         let before = servers.set_lookups(Lookups::Uncommitted);
-        let found = first_duplicate(servers, search, rows, " FOR SHARE NOWAIT").await;
+        let mut found = first_duplicate(servers, search, rows, " FOR SHARE NOWAIT").await;
+        if matches!(found, Ok(None)) {
+            found = servers.confirm_primaries().await.map(|()| None);
+        }
         servers.set_lookups(before);
         match found.as_ref().map_err(S::error_code) {
             Ok(None) => continue,
@@ -31,8 +39,12 @@ pub async fn check_unique<S: Servers>(
             Err(_) => return found.map(drop),
         }
         if let Some(row) = first_duplicate(servers, search, rows, " FOR SHARE").await? {
+            if are_computed && check.is_upsert {
+                return Err(Refusal::ComputedConflict.into());
+            }
             return Err(search.duplicate(&row, rows, &servers.dialect().0).into());
         }
+        servers.rely_on_locks();
     }
     Ok(())
 }

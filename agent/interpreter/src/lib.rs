@@ -10,13 +10,15 @@ mod columns;
 mod details;
 mod kept_answers;
 mod keys;
+mod literals;
 mod prepare;
 mod questions;
 mod servers;
 mod steps;
 
 pub use keys::first_duplicate;
+pub use literals::rows_of;
 pub use prepare::{prepare, prepare_again};
-pub use questions::{describe, plan, plan_orphan_deletion, rows_of, template, values_of};
+pub use questions::{describe, plan, plan_orphan_deletion, template, values_of};
 pub use servers::{Changes, KeptAnswer, Lookups, Row, Rows, Servers};
 pub use steps::run_steps;

@@ -2,11 +2,12 @@
 
 use vt_planner::sharding::{
     Answer, Answers, Catalog, Entries, Keys, NEUTRAL_SCHEMA, Part, Plan, Probe, Query, Question,
-    Refusal, Route, SHIPPED_BYTES_MAX, Skeleton, StepKind, Template, WriteStep, route, shape,
-    variable_values, variables_query,
+    Refusal, Route, Skeleton, StepKind, Template, WriteStep, route, shape, variable_values,
+    variables_query,
 };
 
-use crate::kept_answers::{estimates, result_columns, types};
+use crate::kept_answers::{estimates, types};
+use crate::literals::literals;
 use crate::servers::{ERRORS_OF_WAITING, Lookups, Row, Servers};
 use crate::steps::run_steps;
 use crate::{columns, details};
@@ -25,14 +26,6 @@ const ERRORS_OF_ONE_PLAN: [u16; 7] = [1142, 1143, 1235, 1242, 1690, 3568, 3569];
 /// Divides [`Catalog::shipped_bytes_max`] to give the size limit of an optional planning query. That limit is lower
 /// because its rows are copied more often.
 const ATTEMPT_DIVISOR: usize = 3;
-
-/// The answer to a query of the planner.
-#[derive(Default)]
-struct Literals {
-    /// Each value as an SQL literal.
-    rows: Vec<Vec<Vec<u8>>>,
-    has_warnings: bool,
-}
 
 /// Plans a SELECT, INSERT, REPLACE, UPDATE or DELETE. Rows needed from other servers are not yet in its SQL.
 pub async fn plan<S: Servers>(
@@ -137,16 +130,6 @@ pub async fn values_of<S: Servers>(
 ) -> Result<Vec<Vec<u8>>, S::Error> {
     let found = literals(servers, None, &variables_query(variables), bytes_max).await?;
     Ok(variable_values(&found.rows))
-}
-
-/// The rows of a query, each value as an SQL literal.
-pub async fn rows_of<S: Servers>(
-    servers: &mut S,
-    query: &Query,
-) -> Result<Vec<Vec<Vec<u8>>>, S::Error> {
-    Ok(literals(servers, None, query, SHIPPED_BYTES_MAX)
-        .await?
-        .rows)
 }
 
 async fn answer_all<S: Servers>(
@@ -311,58 +294,4 @@ async fn attempt<S: Servers>(
             _ => Err(error),
         },
     }
-}
-
-/// Runs a query and returns its values as SQL literals. Fails with error 1104 if they exceed `bytes_max`.
-async fn literals<S: Servers>(
-    servers: &mut S,
-    scope: Option<&S::Scope>,
-    query: &Query,
-    bytes_max: usize,
-) -> Result<Literals, S::Error> {
-    let route = if query.parts.is_empty() {
-        servers.prepare_inner(&query.sql).await?.route
-    } else {
-        Route::Appended(query.parts.clone())
-    };
-    let parts = match route {
-        Route::Anywhere => vec![None],
-        Route::One(part) => vec![Some(part)],
-        Route::Appended(parts) => parts.into_iter().map(Some).collect(),
-        Route::Merged(_) | Route::Each(_) | Route::Steps(_) | Route::Ask(_) => {
-            return Err(Refusal::Confused.into());
-        }
-    };
-    let (mut found, mut bytes) = (Literals::default(), 0);
-    for part in parts.iter().map(Option::as_ref) {
-        let sql = part.map_or(&query.sql, |it| &it.text.bytes);
-        let reading = match query.reading() {
-            Some(reading) => reading,
-            None => query.described(&result_columns(servers, scope, query, (part, sql)).await?)?,
-        };
-        let mut refusal = None;
-        let take = |row: &Row| {
-            // The rest is read and dropped, so that the connection and its transaction survive.
-            if refusal.is_some() {
-                return;
-            }
-            match reading.literals(row) {
-                Ok(row) => {
-                    bytes += row.iter().map(Vec::len).sum::<usize>();
-                    found.rows.push(row);
-                    let mib = bytes_max >> 20;
-                    refusal = (bytes > bytes_max).then_some(Refusal::AnswerTooLarge { mib });
-                }
-                Err(inexact) => refusal = Some(inexact),
-            }
-        };
-        let warnings = servers
-            .stream(part, reading.select(sql), reading.width(), take)
-            .await?;
-        if let Some(refusal) = refusal {
-            return Err(refusal.into());
-        }
-        found.has_warnings |= warnings > 0;
-    }
-    Ok(found)
 }

@@ -200,6 +200,13 @@ pub trait Servers {
     /// Chooses the transaction that the next statements use, and returns the previous choice.
     fn set_lookups(&mut self, lookups: Lookups) -> Lookups;
 
+    /// Fails unless each server that has answered [`Lookups::Uncommitted`] is still its replica set's primary. A replaced
+    /// one lacks the newest rows. A server on which the transaction has written proves that by its commit.
+    async fn confirm_primaries(&mut self) -> Result<(), Self::Error>;
+
+    /// Like `confirm_primaries`, for the servers of the transaction itself, at its commit.
+    fn rely_on_locks(&mut self);
+
     /// The lookup rows that are to be deleted after the commit.
     fn leftovers(&mut self) -> &mut Leftovers;
 

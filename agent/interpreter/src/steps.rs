@@ -4,7 +4,7 @@ use vt_planner::sharding::{Cascade, NewIds, Part, Refusal, Route, StepKind, Writ
 use vt_sql::splice::{qualified, quoted};
 
 use crate::keys::check_unique;
-use crate::questions::rows_of;
+use crate::literals::rows_of;
 use crate::servers::{Changes, ERRORS_OF_WAITING, Lookups, Row, Servers};
 
 /// The most warnings that are kept, like MySQL's `max_error_count`. Further ones are only counted.
@@ -83,7 +83,9 @@ async fn run_in_turn<S: Servers>(
         servers.check_interrupt()?;
         let parts = steps.iter().take(WRITES_TOGETHER_MAX);
         let parts = Vec::from_iter(parts.map_while(|it| match &it.what {
-            StepKind::Part(part) if !it.inserts_one && !it.meets_duplicate => Some(part),
+            StepKind::Part(part) if !it.inserts_one && !it.must_insert && !it.meets_duplicate => {
+                Some(part)
+            }
             _ => None,
         }));
         if parts.len() < 2 {
@@ -136,14 +138,21 @@ async fn run_step<S: Servers>(
         }
         StepKind::Part(part) => {
             let changes = servers.write(Some(part), part.text.bytes.clone()).await?;
+            if step.must_insert && changes.affected_rows != 1 {
+                return Err(Refusal::ComputedConflict.into());
+            }
             if step.inserts_one && changes.affected_rows != 1 {
                 return Err(Refusal::Overtaken.into());
             }
             count_write(servers, (part, changes), counting, total).await?;
         }
         StepKind::Statement(sql) => {
+            let before = total.affected_rows;
             let done = Box::pin(run_inner(servers, sql, counting, total)).await;
-            done.map_err(|it| with_key_name::<S>(it, step))?
+            done.map_err(|it| with_key_name::<S>(it, step))?;
+            if total.affected_rows > before && total.last_insert_id == 0 {
+                total.last_insert_id = step.insert_id.unwrap_or(0);
+            }
         }
         StepKind::Lookup(sql) => {
             let done = Box::pin(run_in_lookups(servers, sql, counting, total)).await;

@@ -150,8 +150,9 @@ fn begins(text: &[u8], word: &[u8]) -> bool {
 /// A condition that hides the lookup tables which routers keep. `None` if the statement asks for one by its name.
 fn hide_lookups(sql: &[u8], column: &str) -> Option<String> {
     let length = OWN_LOOKUP_SUFFIX.len();
-    (!contains(sql, OWN_LOOKUP_SUFFIX.as_bytes()))
-        .then(|| format!("RIGHT({column}, {length}) <> '{OWN_LOOKUP_SUFFIX}'"))
+    let is_named = contains(sql, OWN_LOOKUP_SUFFIX.as_bytes())
+        || contains(sql, hex(OWN_LOOKUP_SUFFIX.as_bytes()).as_bytes());
+    (!is_named).then(|| format!("RIGHT({column}, {length}) <> '{OWN_LOOKUP_SUFFIX}'"))
 }
 
 fn contains(text: &[u8], word: &[u8]) -> bool {

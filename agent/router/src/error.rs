@@ -369,6 +369,10 @@ pub enum WorkflowError {
     Refused(String),
     #[error("vitrail: this router has too many recordings running; {0}; end one of them")]
     TooManyRecorders(&'static str),
+    #[error(
+        "vitrail: keyspace {0} has no new shards to rehearse; start `vtctl keyspace shard` first"
+    )]
+    NothingToRehearse(String),
 }
 
 impl WorkflowError {
@@ -377,7 +381,7 @@ impl WorkflowError {
             Self::SwitchedInStatement(_) => TABLE_DEFINITION_CHANGED,
             Self::SwitchedInTransaction(_) => DEADLOCK,
             Self::SwitchTooLong { .. } => NO_PRIMARY,
-            Self::InWorkflow(_) => error_code::NOT_SUPPORTED_YET,
+            Self::InWorkflow(_) | Self::NothingToRehearse(_) => error_code::NOT_SUPPORTED_YET,
             Self::Refused(_) | Self::TooManyRecorders(_) => error_code::UNKNOWN_ERROR,
         }
     }

@@ -121,13 +121,13 @@ async fn serve(
         connections: SIDE_CONNECTIONS_MAX.min(shared.pool.connections),
         ..shared.pool
     };
+    let with_pool = |limits| {
+        let pool = Pool::new(limits, shared.access.clone(), metrics.clone());
+        new_worker(&shared, pool, (&digests, &metrics))
+    };
     let worker = Rc::new(Worker {
-        side: Some(Box::new(new_worker(
-            &shared,
-            side_limits,
-            (&digests, &metrics),
-        ))),
-        ..new_worker(&shared, shared.pool, (&digests, &metrics))
+        side: Some(Box::new(with_pool(side_limits))),
+        ..with_pool(shared.pool)
     });
     let sweepers = [&*worker, worker.side()]
         .map(|it| spawn_local(Rc::clone(&it.pool).sweep(shared.topology.clone())));
@@ -163,14 +163,14 @@ async fn serve(
     Ok(())
 }
 
-fn new_worker(
+pub fn new_worker(
     shared: &Shared,
-    limits: PoolLimits,
+    pool: Rc<Pool>,
     (digests, metrics): (&Arc<ThreadDigests>, &Metrics),
 ) -> Worker {
     Worker {
         topology: shared.topology.clone(),
-        pool: Pool::new(limits, shared.access.clone(), metrics.clone()),
+        pool,
         hold: Arc::clone(&shared.hold),
         metrics: metrics.clone(),
         cell: shared.cell.clone(),

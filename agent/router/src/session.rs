@@ -11,6 +11,7 @@ mod incoming;
 mod memory;
 mod prepared;
 mod query;
+mod rehearsal;
 mod replies;
 mod sharded;
 mod short_path;
@@ -87,6 +88,7 @@ pub struct Session {
     memory: MemoryCharge,
     switches: Switches,
     recording: Recording,
+    rehearsal: Option<Box<rehearsal::Rehearsal>>,
     /// When the open transaction began.
     transaction_since: Option<Instant>,
     /// The request's packets (possibly empty), if the command must be planned again and nothing was sent to the client.
@@ -119,6 +121,7 @@ impl Session {
             memory: MemoryCharge::new(shared.memory.share()),
             switches: Switches::default(),
             recording: Recording::default(),
+            rehearsal: None,
             transaction_since: None,
             unsent: None,
             worker,
@@ -156,7 +159,11 @@ impl Session {
         let mut short_path = ShortPath::new(known);
         loop {
             short_path.resume(&self.state);
-            let handover = poll_fn(|context| short_path.poll(self, context)).await;
+            let handover = if self.state.is_rehearsal {
+                Handover::Waiting
+            } else {
+                poll_fn(|context| short_path.poll(self, context)).await
+            };
             // Boxed, or every idle session would carry the memory for this future.
             if let Err(end) = Box::pin(self.take_over(handover)).await {
                 return end;
@@ -299,6 +306,9 @@ impl Session {
             Ok(command) => command,
             Err(error) => return self.end_with(error.into(), sequence).await,
         };
+        if self.state.is_rehearsal {
+            self.rehearse(&command)?;
+        }
         if self.switches.has_news(&self.worker, &self.state) {
             Box::pin(self.follow_news(&command, sequence)).await?;
         }

@@ -204,6 +204,8 @@ pub struct State {
     pub timer: Option<Box<Timer>>,
     /// The session streams its keyspace's binary log, merged from all replica sets.
     pub reads_keyspace_log: bool,
+    /// The session has logged in to `KEYSPACE@rehearsal`.
+    pub is_rehearsal: bool,
     /// Wait only briefly for this optional second connection. If all sessions waited for one, none would get it.
     pub waits_briefly: bool,
     /// The open transaction may have changed rows.
@@ -243,6 +245,7 @@ impl State {
             successor: None,
             timer: None,
             reads_keyspace_log: false,
+            is_rehearsal: false,
             waits_briefly: false,
             has_written: false,
             relies_on_locks: false,

@@ -278,7 +278,7 @@ pub fn hex(bytes: &[u8]) -> String {
 }
 
 pub fn is_null(literal: &[u8]) -> bool {
-    literal == b"NULL"
+    literal.eq_ignore_ascii_case(b"NULL")
 }
 
 #[cfg(test)]

@@ -25,6 +25,8 @@ pub struct CompiledKeyspace {
     // The keys are bytes, because names in statements are.
     tables: BTreeMap<Vec<u8>, CompiledTable>,
     vindexes: BTreeMap<Vec<u8>, Arc<Vindex>>,
+    /// By lower-case name, as MySQL compares the names of routines.
+    routines: BTreeMap<String, crate::Routine>,
     /// Maps lower-case table names to the keys of `tables`.
     spellings: BTreeMap<Vec<u8>, Vec<u8>>,
     /// How the servers compare table names. `None` until they have been asked; then only exact names match.
@@ -94,6 +96,10 @@ impl CompiledKeyspace {
     pub fn set_table(&mut self, name: &[u8], entry: CompiledTable) {
         self.spellings.insert(spelling::lower(name), name.to_vec());
         self.tables.insert(name.to_vec(), entry);
+    }
+
+    pub fn routine(&self, name: &str) -> Option<&crate::Routine> {
+        self.routines.get(&name.to_lower_name())
     }
 
     /// Returns the vindex with this name, for `SELECT .. FROM vindex`.
@@ -227,6 +233,19 @@ impl Keyspace {
             };
             tables.insert(name.clone().into_bytes(), table.compile());
         }
+        for (name, routine) in &self.routines {
+            let table: Option<&CompiledTable> = tables.get(routine.table.as_bytes());
+            let is_routed = routine.argument > 0
+                && table.is_some_and(|it| it.is_spread() && it.sharding_columns().len() == 1);
+            if !is_routed && !routine.disabled {
+                let message = format!(
+                    "routine {name} needs a `table` that is sharded by one column, and the position of the `argument` with that \
+                     column's value, from 1; or \"disabled\": true"
+                );
+                findings.error(Item::Whole, message);
+            }
+        }
+        let routines = self.routines.iter();
         let by_bytes = |(name, vindex): (&str, _)| (name.as_bytes().to_vec(), vindex);
         let compiled = CompiledKeyspace {
             sharded: self.sharded,
@@ -237,6 +256,9 @@ impl Keyspace {
                 .map(|it| (spelling::lower(it), it.clone()))
                 .collect(),
             name_case: None,
+            routines: routines
+                .map(|it| (it.0.to_lower_name(), it.1.clone()))
+                .collect(),
             tables,
             vindexes: vindexes.into_iter().map(by_bytes).collect(),
         };

@@ -16,6 +16,9 @@ pub struct Keyspace {
     pub vindexes: BTreeMap<String, VindexDefinition>,
     #[serde(skip_serializing_if = "is_default")]
     pub tables: BTreeMap<String, Table>,
+    /// The stored routines that do not run in the first shard.
+    #[serde(skip_serializing_if = "is_default")]
+    pub routines: BTreeMap<String, Routine>,
     /// If set, the keyspace's tables are found only when it is named or is the session's current one.
     #[serde(skip_serializing_if = "is_default")]
     pub require_explicit_routing: bool,
@@ -23,6 +26,19 @@ pub struct Keyspace {
     pub foreign_key_mode: ForeignKeyMode,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub multi_tenant_spec: Option<MultiTenantSpec>,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
+pub struct Routine {
+    /// A call goes to the shard that has this table's rows for the value of `argument`.
+    #[serde(skip_serializing_if = "is_default")]
+    pub table: String,
+    /// The argument's position, from 1.
+    #[serde(skip_serializing_if = "is_default")]
+    pub argument: usize,
+    /// The routine stays defined, but calls are refused. So it may use any table.
+    #[serde(skip_serializing_if = "is_default")]
+    pub disabled: bool,
 }
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize)]

@@ -35,7 +35,8 @@ pub use alter::{AlterVschema, AlterVschemaError, OWN_LOOKUP_SUFFIX, VschemaChang
 pub use compile::{Candidate, CompiledKeyspace, CompiledTable, Sequence, TableKind, TableVindex};
 pub use document::{
     AutoIncrement, Column, ColumnVindex, ForeignKeyMode, Keyspace, KeyspaceRoutingRule, MirrorRule,
-    MultiTenantSpec, RoutingRule, Rules, ShardRoutingRule, Table, VindexDefinition, Vschema,
+    MultiTenantSpec, Routine, RoutingRule, Rules, ShardRoutingRule, Table, VindexDefinition,
+    Vschema,
 };
 pub use finding::{Finding, Item, JsonPath, Severity};
 pub use name::{TableName, TableNameError};

@@ -7,11 +7,13 @@
 //! - `score`: what a planned workload costs
 //! - `placement`, `search`: the choices for each table, and the search among them
 //! - `report`: what the operator is told
+//! - `rehearsal`: the recorded reads with values from real rows
 
 mod catalog;
 mod placement;
 mod reach;
 mod recording;
+mod rehearsal;
 mod report;
 mod schema;
 mod score;
@@ -23,5 +25,8 @@ mod workload;
 
 pub use catalog::Cluster;
 pub use recording::{Recorder, Recording};
+pub use rehearsal::{Read, Wanted, reads};
 pub use report::{Report, Statement, Suggestion, check, suggest};
 pub use schema::{Index, Schema, Spread, Table, can_shard_by};
+
+pub use ties::unused_routines;

@@ -100,7 +100,8 @@ fn lookups(table: &Table, key: usize, searched: &BTreeSet<usize>) -> Vec<Lookup>
 fn by_function(document: &mut Keyspace, column: &Column) -> ColumnVindex {
     let name = match column.kind {
         ColumnKind::Integer { .. } => "hash",
-        _ if column.collation.is_empty() || column.collation.ends_with("_bin") => "xxhash",
+        _ if column.collation.is_empty() => "xxhash",
+        // Also for a binary collation, because this one stays right if a migration changes the collation.
         _ => "unicode_loose_xxhash",
     };
     let definition = VindexDefinition {

@@ -2,11 +2,11 @@
 
 use std::collections::BTreeSet;
 
-use vt_planner::ddl::{Definition, Program};
+use vt_planner::ddl::{Definition, Program, RoutedCall, routed_write_problem};
 use vt_planner::sharding::{
     Answer, Answers, Catalog as _, Part, Query, Question, Refusal, Route, StepKind, route,
 };
-use vt_sql::{Kind, LexOptions, classify, syntax::Modes};
+use vt_sql::{Kind, LexOptions, Lexer, TokenKind, classify, syntax::Modes};
 use vt_vschema::TableKind;
 
 use crate::catalog::Sharded;
@@ -36,6 +36,32 @@ fn routine_problem(sql: &[u8], kind: &Kind, sharded: &Sharded<'_>) -> Option<Opt
         .then(|| programs.problem_of(&statement, &reach, &sharded.vschema))
 }
 
+/// For a CALL that the vschema routes: a query for the same shard, or why the call would be refused.
+fn routed_call(sql: &[u8], sharded: &Sharded<'_>) -> Option<Result<Vec<u8>, Refusal>> {
+    let (schema, vschema) = (sharded.tables.schema, &sharded.vschema);
+    let call = RoutedCall::of(sql, &LexOptions::default(), vschema)?;
+    let (programs, name) = (&schema.programs, &call.procedure);
+    let procedure = programs.procedure(name)?;
+    let uses = programs.reach(procedure).uses;
+    let of_write = |name: &Vec<u8>| {
+        let table = &schema.tables[schema.position(name)?];
+        let written = (&name[..], &table.columns[..], &schema.keys(table));
+        routed_write_problem(programs, &uses, written, vschema)
+    };
+    let of_writes = || {
+        Some(format!(
+            "procedure {name} {}",
+            uses.written.iter().find_map(of_write)?
+        ))
+    };
+    Some(
+        match programs.problem(procedure, vschema).or_else(of_writes) {
+            Some(problem) => Err(Refusal::Definition(problem)),
+            None => call.probe.map_err(Refusal::Construct),
+        },
+    )
+}
+
 impl Reach {
     pub fn of(statement: &Statement, sharded: &Sharded<'_>) -> Self {
         let (sql, options) = (statement.sql.as_bytes(), LexOptions::default());
@@ -44,6 +70,9 @@ impl Reach {
         let in_first_shard = routine_problem(sql, &kind, sharded);
         let outcome = match kind {
             _ if statement.has_unknown_table => Ok(()),
+            Kind::Call if let Some(probe) = routed_call(sql, sharded) => {
+                probe.and_then(|it| reach.plan(&it, sharded, 0))
+            }
             _ if in_first_shard.is_some() => {
                 reach.shards.insert(0);
                 in_first_shard
@@ -59,11 +88,21 @@ impl Reach {
             _ => Refusal::of_kind(&kind).map_or(Ok(()), Err),
         };
         reach.refusal = outcome.err().map(|it| it.to_string());
+        let mut words = Lexer::new(sql, &options).filter(|it| it.kind == TokenKind::Word);
+        if kind == Kind::Select
+            && reach.shards.len() > 1
+            && words.any(|it| it.span.of(sql).eq_ignore_ascii_case(b"AGAINST"))
+        {
+            let what = "MATCH ... AGAINST over several shards (error 1214); add a condition on the sharding column, or keep the table in one shard";
+            reach
+                .refusal
+                .get_or_insert(Refusal::Construct(what.to_owned()).to_string());
+        }
         let is_reference = |table: &usize| {
             let entry = sharded.vschema.table(schema.tables[*table].name.as_bytes());
             entry.is_some_and(|it| matches!(it.kind, TableKind::Reference { .. }))
         };
-        match statement.tables.iter().all(is_reference) {
+        match kind != Kind::Call && statement.tables.iter().all(is_reference) {
             true if statement.is_write => {
                 reach.advice = Some("every shard has a copy of a reference table".to_owned())
             }

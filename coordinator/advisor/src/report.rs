@@ -103,7 +103,8 @@ pub fn suggest(
     );
     let layouts = Search::new(&tables, &workload).run(progress);
     let suggestions = layouts.iter().take(SUGGESTIONS_MAX).map(|layout| {
-        let vschema = document(schema, layout.placements.iter().enumerate());
+        let mut vschema = document(schema, layout.placements.iter().enumerate());
+        crate::ties::disable_routines(schema, &mut vschema);
         let placed = schema.tables.iter().zip(&layout.placements);
         Ok(Suggestion {
             report: report(&tables.sharded(vschema.clone())?, &workload),
@@ -152,7 +153,7 @@ fn report(sharded: &Sharded<'_>, workload: &Workload) -> Report {
     let listed = |is_wanted: &dyn Fn(usize) -> bool| list(workload, &planned, &counts, is_wanted);
     let is_refused = |at: usize| planned[at].reach.refusal.is_some();
     Report {
-        obstacles: obstacles(schema),
+        obstacles: obstacles(sharded),
         problems: tables
             .clone()
             .flat_map(|it| problems(sharded, it))
@@ -180,14 +181,19 @@ fn report(sharded: &Sharded<'_>, workload: &Workload) -> Report {
     }
 }
 
-fn obstacles(schema: &Schema) -> Vec<String> {
+fn obstacles(sharded: &Sharded<'_>) -> Vec<String> {
+    let schema = sharded.tables.schema;
     let objects = schema
         .events
         .iter()
         .map(|it| format!("event {it} cannot be copied to the shards; drop it first"));
-    let keyless = schema.tables.iter().filter(|it| !it.has_key()).map(|it| {
+    let is_whole = |table: &crate::Table| {
+        let entry = sharded.vschema.table(table.name.as_bytes());
+        entry.is_none_or(|it| it.pinned.is_some())
+    };
+    let keyless = schema.tables.iter().filter(|it| !it.has_key() && !is_whole(it)).map(|it| {
         format!(
-            "table {} has no primary key, which the copy needs; add one as docs/operations/add-a-primary-key.md describes",
+            "table {} has no primary key, which the copy to several shards needs; add one as docs/operations/add-a-primary-key.md describes",
             it.name
         )
     });

@@ -13,6 +13,8 @@ pub struct Schema {
     /// The views, triggers and routines, and the foreign keys of all tables.
     pub programs: Programs,
     pub events: Vec<String>,
+    /// The routines that a suggestion may disable, so that the tables that they use can be sharded.
+    pub dispensable_routines: Vec<String>,
 }
 
 #[derive(Debug, Clone, Default)]

@@ -5,6 +5,8 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
+use vt_sql::IgnoreCase;
+
 use crate::catalog::{Sharded, Tables};
 use crate::placement::{Placement, document};
 use crate::schema::{Table, can_shard_by};
@@ -19,6 +21,8 @@ const ROUNDS_MAX: usize = 8;
 const TIE_MIN: f64 = 0.5;
 /// The minimum ratio of distinct values to rows for a search lookup. Below it, one value is found in most shards.
 const DISTINCT_MIN: f64 = 0.25;
+/// The sample of a column says little if one value has more than this share of the rows.
+const LARGEST_MAX: f64 = 0.1;
 /// A table stays pinned unless another placement lowers the score by this much.
 const GAIN_MIN: f64 = 0.000_1;
 /// The score of a lookup or of a foreign key that spans shards, besides what it costs the recorded statements.
@@ -53,7 +57,7 @@ pub struct Search<'a> {
     may_be_copied: Vec<bool>,
     /// The weight of all statements that use tables, and the bytes of all tables.
     totals: (f64, f64),
-    /// Compiled vschemas by subset of tables. A plan depends only on the statement's tables, so most are reused.
+    /// Compiled vschemas by subset of tables. A plan depends only on a few tables, so most are reused.
     vschemas: HashMap<Subset, Option<Sharded<'a>>>,
     known: HashMap<(usize, Subset), usize>,
     planned: Vec<Planned>,
@@ -62,7 +66,11 @@ pub struct Search<'a> {
 fn keys_of(at: usize, table: &Table, usage: &Usage) -> Vec<usize> {
     let is_usable = |column: &usize| {
         let column = &table.columns[*column];
-        can_shard_by(column) && !table.spread(&column.name).has_null
+        // A row with NULL could not be stored. Few values do not show that a nullable column always gets one.
+        let spread = table.spreads.get(&column.name.to_lower_name());
+        can_shard_by(column)
+            && (!column.is_nullable
+                || spread.is_some_and(|it| !it.has_null && it.largest <= LARGEST_MAX))
     };
     let rank = |column: usize| {
         let is_unique = |it: &crate::Index| {
@@ -98,7 +106,7 @@ impl<'a> Search<'a> {
         );
         for (at, statement) in workload.statements.iter().enumerate() {
             statement
-                .tables
+                .relevant
                 .iter()
                 .for_each(|it| statements[*it].push(at));
         }
@@ -112,8 +120,10 @@ impl<'a> Search<'a> {
                 .map(|it| &workload.statements[*it])
             {
                 weight += transaction.weight * f64::from(!statement.tables.is_empty());
-                for table in &statement.tables {
+                for table in &statement.relevant {
                     transactions[*table].insert(at);
+                }
+                for table in &statement.tables {
                     uses[*table].0 += transaction.weight;
                     uses[*table].1 += transaction.weight * f64::from(statement.is_write);
                 }
@@ -269,7 +279,8 @@ impl<'a> Search<'a> {
             .filter_map(|it| table.position(it.columns.first()?));
         for other in BTreeSet::from_iter(indexed.filter(|it| it != column)) {
             let definition = &table.columns[other];
-            let is_selective = table.spread(&definition.name).distinct >= DISTINCT_MIN;
+            let spread = table.spread(&definition.name);
+            let is_selective = spread.distinct >= DISTINCT_MIN && spread.largest <= LARGEST_MAX;
             if is_selective
                 && can_shard_by(definition)
                 && self.usage.searches.contains_key(&(at, other))
@@ -347,7 +358,7 @@ impl<'a> Search<'a> {
 
     fn plan(&mut self, at: usize, placements: &[Placement]) -> usize {
         let statement = &self.workload.statements[at];
-        let key = (at, own(&statement.tables, placements));
+        let key = (at, own(&statement.relevant, placements));
         if let Some(known) = self.known.get(&key) {
             return *known;
         }

@@ -164,7 +164,7 @@ fn a_suggestion_keeps_the_rows_of_a_foreign_key_in_one_shard() {
 }
 
 #[test]
-fn a_check_reports_refused_statements_and_constraints_that_would_be_lost() {
+fn a_check_reports_refused_statements_and_programs_that_would_miss_rows() {
     let mut schema = shop();
     schema.events.push("nightly".to_owned());
     schema.programs.put(vt_planner::ddl::Program {
@@ -175,6 +175,7 @@ fn a_check_reports_refused_statements_and_constraints_that_would_be_lost() {
     });
     schema.tables[2].indexes.clear();
     let vschema = r#"{"sharded": true, "vindexes": {"hash": {"type": "hash"}}, "tables": {
+        "audit": {"column_vindexes": [{"column": "who", "name": "hash"}]},
         "customer": {"column_vindexes": [{"column": "id", "name": "hash"}]},
         "orders": {"column_vindexes": [{"column": "buyer", "name": "hash"}]}}}"#;
     let more = [
@@ -194,11 +195,11 @@ fn a_check_reports_refused_statements_and_constraints_that_would_be_lost() {
     );
     assert_eq!(texts(&report.not_planned), ["SELECT*FROM blog.posts"]);
     assert!(
-        report.obstacles[0].contains("refund")
+        report.obstacles[0].contains("nightly")
             && report.obstacles[1].contains("audit has no primary key")
     );
     assert!(
-        matches!(&report.problems[..], [only] if only.contains("unique key !email of customer"))
+        matches!(&report.problems[..], [only] if only.contains("procedure refund writes to table orders"))
     );
 }
 
@@ -215,4 +216,39 @@ fn a_check_says_that_joins_on_a_case_insensitive_sharding_column_go_to_all_shard
     assert!(matches!(&hints(&schema)[..], [only] if only.contains("customer.email")));
     schema.tables[0].columns[1].collation = "utf8mb4_0900_bin".to_owned();
     assert_eq!(hints(&schema), [""; 0]);
+}
+
+#[test]
+fn a_routine_keeps_its_table_whole_unless_it_is_unused_and_may_be_disabled() {
+    let mut schema = shop();
+    schema.programs.put(vt_planner::ddl::Program {
+        kind: "procedure".to_owned(),
+        name: "total".to_owned(),
+        table: None,
+        body: b"SELECT COUNT(*) FROM orders".to_vec(),
+    });
+    assert_eq!(best(&schema, &[]).tables["orders"], "pinned");
+    let called = recording(&[(1, "CALL total()")]);
+    assert_eq!(unused_routines(&schema, &called), [""; 0]);
+    schema.dispensable_routines = unused_routines(&schema, &recording(&[]));
+    let found = best(&schema, &[]);
+    assert!(found.tables["orders"].starts_with("by buyer") && found.report.problems.is_empty());
+    assert!(found.vschema.routines["total"].disabled);
+}
+
+#[test]
+fn a_write_is_planned_with_the_tables_of_its_foreign_keys() {
+    let mut schema = shop();
+    schema
+        .programs
+        .foreign_keys
+        .push(vt_planner::sharding::ForeignKey {
+            child: "orders".to_owned(),
+            parent: "customer".to_owned(),
+            ..Default::default()
+        });
+    let relevant = |sql| Vec::from_iter(workload::Statement::of(sql, &schema).relevant);
+    assert_eq!(relevant("INSERT INTO orders (buyer) VALUES (1)"), [0, 1]);
+    assert_eq!(relevant("DELETE FROM customer"), [0, 1]);
+    assert_eq!(relevant("SELECT 1 FROM orders"), [1]);
 }

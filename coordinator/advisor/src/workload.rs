@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use vt_sql::{
-    Kind, LexOptions, classify,
+    Kind, LexOptions, Span, classify,
     syntax::{
         Literal, Modes, NodeId, NodeKind, Tree,
         names::{ColumnName, Columns, Names, Source, TableId, Value},
@@ -22,12 +22,16 @@ pub type ColumnId = (usize, usize);
 pub struct Statement {
     pub sql: String,
     pub tables: BTreeSet<usize>,
+    /// The tables whose placement decides the plan: `tables`, and those that the foreign keys of a write lead to.
+    pub relevant: BTreeSet<usize>,
     pub is_write: bool,
     /// The statement names a table that the keyspace lacks, such as a view or temporary table, so it is not planned.
     pub has_unknown_table: bool,
     searched: BTreeSet<ColumnId>,
     joins: Vec<(ColumnId, ColumnId)>,
     values: Vec<(ColumnId, String)>,
+    /// Where the statement compares a column with a recorded value.
+    pub compared: Vec<(ColumnId, Span)>,
 }
 
 #[derive(Debug, Clone)]
@@ -146,7 +150,7 @@ fn foreign_key_columns(schema: &Schema) -> Vec<(ColumnId, ColumnId)> {
 }
 
 impl Statement {
-    fn of(sql: &str, schema: &Schema) -> Self {
+    pub fn of(sql: &str, schema: &Schema) -> Self {
         let (text, options) = (sql.as_bytes(), LexOptions::default());
         let kind = classify(text, &options).kind;
         let mut statement = Self {
@@ -167,6 +171,25 @@ impl Statement {
             };
             reader.read(&mut statement);
         }
+        statement.relevant = statement.tables.clone();
+        let removes_rows = matches!(kind, Kind::Delete | Kind::Replace);
+        let keys = schema
+            .programs
+            .foreign_keys
+            .iter()
+            .filter(|_| statement.is_write);
+        let position = |name: &String| schema.position(name.as_bytes());
+        let pairs =
+            Vec::from_iter(keys.filter_map(|it| position(&it.child).zip(position(&it.parent))));
+        let mut open = Vec::from_iter(statement.tables.iter().copied().filter(|_| removes_rows));
+        while let Some(table) = open.pop() {
+            let children = pairs.iter().filter(|it| it.1 == table).map(|it| it.0);
+            open.extend(children.filter(|it| statement.relevant.insert(*it)));
+        }
+        let parents = pairs
+            .iter()
+            .filter(|it| statement.tables.contains(&it.0) && kind != Kind::Delete);
+        statement.relevant.extend(parents.map(|it| it.1));
         statement
     }
 }
@@ -201,6 +224,10 @@ impl StatementReader<'_> {
                     continue;
                 }
             };
+            let compared = nodes.iter().filter(|it| self.value(**it).is_some());
+            statement
+                .compared
+                .extend(compared.map(|it| (column, self.tree.span(*it))));
             statement.values.extend(
                 nodes
                     .into_iter()

@@ -428,6 +428,12 @@ impl Servers for OneServer {
         Lookups::Outside
     }
 
+    async fn confirm_primaries(&mut self) -> Result<(), Self::Error> {
+        Ok(())
+    }
+
+    fn rely_on_locks(&mut self) {}
+
     fn leftovers(&mut self) -> &mut Leftovers {
         &mut self.leftovers
     }

@@ -148,20 +148,18 @@ def a_new_unique_key_is_checked_over_all_shards(stage: Stage) -> None:
             with fails("Duplicate entry"):
                 stage.apply(name, f"ALTER TABLE t {renaming}", "--strategy=direct")
         other = stage.application(name)
-        for clause, is_unchecked in [
-            ("ADD UNIQUE u ((LOWER(mail)))", True),
-            ("ADD c INT AS (id + 1), ADD UNIQUE u (c)", True),
-            ("ADD UNIQUE u (id, (LOWER(mail)))", False),
-            ("ADD d INT DEFAULT NULL, ADD UNIQUE u (d, mail)", False),
-        ]:
+        unenforceable = "ALTER TABLE t ADD UNIQUE u ((LOWER(mail)))"
+        with fails("(1235,", "unenforced_keys"):
+            other.run(unenforceable)
+        with fails("unenforced_keys"):
+            stage.apply(name, unenforceable, "--strategy=direct")
+        with fails("(1062,"):
+            other.run("ALTER TABLE t ADD c VARCHAR(9) AS (mail), ADD UNIQUE u (c)")
+        for clause in ("ADD e INT AS (id + 1), ADD UNIQUE u (e)", "ADD UNIQUE u (id, (LOWER(mail)))", "ADD d INT, ADD UNIQUE u (d, mail)"):
             other.run(f"ALTER TABLE t {clause}")
-            equal("could not check" in str(other.rows("SHOW WARNINGS")), is_unchecked, f"a warning after {clause}")
+            equal(other.rows("SHOW WARNINGS"), [], f"the warnings after {clause}")
             other.run("ALTER TABLE t DROP KEY u")
-        other.run("ALTER TABLE t DROP c, DROP d")
-        options = ("--keyspace", name, "--strategy=direct", "--sql", "ALTER TABLE t ADD UNIQUE u ((LOWER(mail)))")
-        applied = stage.cluster.run_vtctl("schema", "apply", *options)
-        contains(applied.stdout + applied.stderr, "could not check")
-        other.run("ALTER TABLE t DROP KEY u", "CREATE TABLE word (w VARCHAR(9) PRIMARY KEY)")
+        other.run("ALTER TABLE t DROP c, DROP d, DROP e", "CREATE TABLE word (w VARCHAR(9) PRIMARY KEY)")
         other.run("ALTER VSCHEMA ON word ADD VINDEX words(w) USING unicode_loose_xxhash", "INSERT INTO word VALUES ('a')")
         for charset in ("BYTE", "ASCII", "UNICODE"):
             with fails("another type or collation"):
@@ -173,8 +171,8 @@ def a_new_unique_key_is_checked_over_all_shards(stage: Stage) -> None:
                 other.run(f"ALTER TABLE pair MODIFY n {column}")
             with fails("Duplicate entry"):
                 stage.apply(name, f"ALTER TABLE pair MODIFY n {column}", "--strategy=direct")
-        # In a BLOB, only identical texts are duplicates.
-        to_blob = "ALTER TABLE pair MODIFY note BLOB, ADD UNIQUE (note(9))"
+        # In a binary column, only identical texts are duplicates.
+        to_blob = "ALTER TABLE pair MODIFY note VARBINARY(9), ADD UNIQUE (note)"
         other.run("ALTER TABLE pair ADD note VARCHAR(9) DEFAULT 'same'")
         with fails("(1062,"):
             other.run(to_blob)
@@ -182,10 +180,8 @@ def a_new_unique_key_is_checked_over_all_shards(stage: Stage) -> None:
             stage.apply(name, to_blob, "--strategy=direct")
         other.run("UPDATE pair SET note = 'SAME' WHERE id = 4", to_blob)
         other.run("CREATE TABLE child (id INT PRIMARY KEY, parent INT)", "ALTER VSCHEMA ON child ADD VINDEX hash(id)")
-        with fails("may be in different shards"):
-            stage.apply(name, "ALTER TABLE child ADD FOREIGN KEY (parent) REFERENCES t (id)", "--strategy=direct")
-        with fails("columns must be named"):
-            other.run("ALTER TABLE child ADD FOREIGN KEY (id) REFERENCES t")
+        with fails("1239"):
+            other.run("ALTER TABLE child ADD FOREIGN KEY (id) REFERENCES t (id, mail)")
         session.run("DELETE FROM t WHERE id = 4", alter, "INSERT INTO t VALUES (4, 'same')")
         workflow = Workflow(stage.cluster, f"{name}.t", sets)
         with fails("Duplicate entry"):

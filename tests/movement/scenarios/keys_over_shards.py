@@ -4,6 +4,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pymysql
 
+from ..cluster import SECOND, USER, frozen
 from ..expect import Cases, contains, equal, fails, same_rows, until
 from ..session import Session
 from ..stage import Stage, scenario, vschema_of
@@ -69,7 +70,7 @@ def errors_and_cascades_over_shards_are_those_of_mysql(stage: Stage) -> None:
                 *(f"UPDATE member SET nick = 'm8' WHERE id = {it}" for it in range(1, 5)),
                 "UPDATE album SET member_id = 1 WHERE id IN (2, 3)",
                 "UPDATE album SET id = id + 100 WHERE id < 3",
-                "DELETE IGNORE FROM album WHERE id = 4",
+                "DELETE FROM album WHERE id = 4" if action else "DELETE IGNORE FROM album WHERE id = 4",
                 "DELETE FROM member WHERE id = 1",
                 "REPLACE INTO album VALUES (101, 2)",
                 "TRUNCATE album",
@@ -176,7 +177,10 @@ def programs_run_with_the_tables_of_the_first_shard(stage: Stage) -> None:
     ):
         with fails("1235", "member"):
             pair.session.run(sql)
-    pair.session.run("TRUNCATE history")
+    pair.session.run("CREATE PROCEDURE finish() COMMIT", "CALL finish()", "BEGIN", "DELETE FROM member")
+    with fails("1235", "may commit"):
+        pair.session.run("CALL finish()")
+    pair.session.run("ROLLBACK", "TRUNCATE history")
     with fails("1235", "history"):
         pair.session.run("ALTER VSCHEMA ON history ADD VINDEX hash(n)")
 
@@ -194,3 +198,136 @@ def a_long_cascade_runs_in_batches_and_a_deep_one_stops_as_in_mysql(stage: Stage
     pair.same(f"INSERT INTO node SELECT i, NULLIF(i - 1, 0) FROM {numbers(17)}")
     pair.same(*(f"DELETE FROM node WHERE id = {it}" for it in (1, 2, 3)))
     same_rows(pair.session.rows("TABLE node"), pair.plain.rows("TABLE node"), "the nodes that are left")
+
+
+@scenario(299)
+def unusual_values_and_keys_are_right_or_refused(stage: Stage) -> None:
+    pair = Pair(
+        stage,
+        vschema_of(pair=("a", "hash"), word=("id", "hash"), photo=("id", "hash")),
+        "CREATE TABLE album (id INT AUTO_INCREMENT PRIMARY KEY, name CHAR(3), low CHAR(3) AS (LOWER(name)) UNIQUE)",
+        PHOTO.format("ON DELETE CASCADE ON UPDATE CASCADE"),
+        "CREATE TABLE pair (id INT PRIMARY KEY, a INT, b INT, FOREIGN KEY (a) REFERENCES album (id) ON UPDATE CASCADE, "
+        "FOREIGN KEY (b) REFERENCES album (id) ON UPDATE CASCADE)",
+        "CREATE TABLE word (id INT AUTO_INCREMENT PRIMARY KEY, text CHAR(3) UNIQUE, n INT)",
+        "INSERT INTO album (id, name) VALUES (1, 'a'), (2, 'b')",
+        "CREATE PROCEDURE four(OUT n INT) SET n = 4",
+    )
+    pair.same("insert into photo (id, album_id) values (1, null), (4, 1e0), (6, 2)", "INSERT INTO pair VALUES (1, 1, 1)")
+    pair.same("UPDATE album SET id = 11 WHERE id = 1", "UPDATE album SET id = 0 WHERE id = 2", "REPLACE INTO album (id, name) VALUES (0, 'c')")
+    for sql in (
+        "REPLACE INTO album (id, name) VALUES (50, 'B')",
+        "DELETE IGNORE FROM album WHERE id = 0",
+        "CREATE TRIGGER sets BEFORE INSERT ON photo FOR EACH ROW CALL four(NEW.id)",
+    ):
+        with fails("1235"):
+            pair.session.run(sql)
+    pair.same("SELECT id, album_id FROM photo", "TABLE pair", "SELECT name FROM album", "INSERT INTO word VALUES (7, 'a', 0)")
+    for _ in range(4):
+        equal(pair.session.insert("INSERT INTO word (text) VALUES ('a') ON DUPLICATE KEY UPDATE n = n + 1"), 7, "the id of the updated row")
+    child = "CREATE TABLE use_of (id INT PRIMARY KEY, word INT NOT NULL, CONSTRAINT w FOREIGN KEY (word) REFERENCES word (id))"
+    pair.same(child, "DROP TABLE use_of", "CREATE TABLE use_of (id INT)", "DROP TABLE use_of", child)
+    pair.same("ALTER TABLE use_of MODIFY word INT", "INSERT INTO use_of VALUES (1, NULL), (2, 7)", "TABLE use_of")
+
+
+@scenario(300)
+def a_lookup_is_hidden_checked_recreated_and_dropped_with_its_key(stage: Stage) -> None:
+    pair = Pair(stage, VSCHEMA, MEMBER)
+    session, lookup = pair.session, "by_nick_vitrail_lookup"
+    session.run("ALTER VSCHEMA ON member ADD VINDEX by_nick(nick) USING consistent_lookup_unique", f"DROP TABLE member, {lookup}", MEMBER)
+    pair.same(ROWS[0], "SHOW FULL TABLES", "SELECT table_name FROM information_schema.columns WHERE table_schema = DATABASE()")
+    pair.same("INSERT INTO member VALUES (20, 'm1')")
+    stage.cluster.vtctl("vschema", "check-lookups", pair.name, f"--user={USER}", variables={"VT_PASSWORD": stage.cluster.password})
+    equal(session.column(f"SHOW TABLES LIKE '{lookup}'"), [lookup], "the lookup table by its name")
+    pair.same("DROP INDEX one_nick ON member", "INSERT INTO member VALUES (20, 'm1')", "SELECT id FROM member WHERE nick = 'm1'")
+    equal(session.column(f"SHOW TABLES LIKE '{lookup}'"), [], "the lookup table of a dropped key")
+
+
+@scenario(301)
+def the_checks_of_mysql_are_on_again_after_a_session_or_the_router_turned_them_off(stage: Stage) -> None:
+    local = "CREATE TABLE node (id INT PRIMARY KEY, up INT, FOREIGN KEY (up) REFERENCES node (id))"
+    pair = Pair(stage, VSCHEMA, MEMBER, ALBUM, PHOTO.format(""), local, *ROWS)
+    orphan = "INSERT INTO node VALUES (1, 99)"
+    pair.same("BEGIN", *(it for number in range(1, 9) for it in (f"INSERT INTO photo (id, album_id) VALUES ({number}, 1)", orphan)), "COMMIT")
+    for name in (pair.name, pair.twin):
+        one, other = stage.application(name), stage.application(name)
+        for _ in range(5):
+            one.run("SET foreign_key_checks = 0, unique_checks = 0", "SELECT 1 FROM node")
+            equal(other.rows("SELECT @@foreign_key_checks, @@unique_checks FROM node RIGHT JOIN (SELECT 1) AS t ON TRUE"), [(1, 1)], "the checks")
+
+
+@scenario(302)
+def joins_swaps_composite_keys_and_other_spellings_act_as_on_one_server(stage: Stage) -> None:
+    pair = Pair(
+        stage,
+        {**VSCHEMA, "tables": {**VSCHEMA["tables"], **vschema_of(spot=("id", "hash"), pin=("id", "hash"))["tables"]}},
+        MEMBER.replace("VARCHAR(20)", "VARCHAR(20) COLLATE utf8mb4_general_ci"),
+        ALBUM,
+        PHOTO.format("ON DELETE CASCADE"),
+        "CREATE TABLE spot (id INT PRIMARY KEY, x DECIMAL(4, 1), y INT, UNIQUE (x, y))",
+        "CREATE TABLE pin (id INT PRIMARY KEY, x DECIMAL(4, 1), y INT, FOREIGN KEY (x, y) REFERENCES spot (x, y) ON UPDATE CASCADE)",
+        *ROWS,
+    )
+    tables = ("TABLE member", "TABLE album", "SELECT id, album_id FROM photo", "TABLE spot", "TABLE pin")
+    for sql in (
+        *(f"INSERT INTO member VALUES ({it}, {nick})" for it in range(20, 24) for nick in ("'M2  '", "NULL")),
+        "UPDATE member SET nick = IF(id = 1, 'm4', 'm4 ') WHERE id IN (1, 4)",
+        *(f"UPDATE member SET nick = {nick} WHERE id = {it}" for it, nick in ((1, "NULL"), (4, "'m1'"), (1, "'m4'"))),
+        "INSERT INTO spot VALUES (1, 0, 1), (4, 1.5, 1), (6, NULL, 1), (2, NULL, 1)",
+        "INSERT INTO pin VALUES (4, -0.0, 1), (1, 1.50, 1), (2, 9, NULL), (6, NULL, 9)",
+        "INSERT INTO pin VALUES (7, 9, 9)",
+        "UPDATE spot SET x = x * -1 WHERE id = 1",
+        "UPDATE spot SET x = x, y = y",
+        "UPDATE spot SET y = 2 WHERE id = 4",
+        "DELETE album FROM album JOIN member ON member.id = album.member_id WHERE member.nick = 'm8'",
+        "DELETE member, album FROM member JOIN album ON member.id = album.member_id WHERE member.id = 2",
+    ):
+        pair.same(sql, *tables)
+
+
+@scenario(303)
+def a_hundred_children_of_one_parent_do_not_wait_for_each_other(stage: Stage) -> None:
+    pair = Pair(stage, VSCHEMA, MEMBER, ALBUM, PHOTO.format(""), *ROWS[:2])
+    # Each open transaction keeps its connections, so they are spread over the routers.
+    routers = list(stage.cluster.routers)
+    sessions = [stage.application(pair.name, routers[it % len(routers)]) for it in range(100)]
+    for session in sessions:
+        session.run("SET innodb_lock_wait_timeout = 1", "BEGIN", "INSERT INTO photo (album_id) VALUES (1)")
+    for session in sessions:
+        session.run("COMMIT")
+    equal(pair.session.value("SELECT COUNT(*) FROM photo"), 100, "the children")
+
+
+@scenario(304, own_cluster=(2, 2))
+def a_primary_without_its_replicas_vouches_for_no_key(stage: Stage) -> None:
+    """A primary that was cut off and replaced is such a one. The rows go to the first replica set, and the second only checks."""
+    vschema = vschema_of(member=("id", "hash"), album=("id", "hash"), photo=("id", "hash"))
+    pair = Pair(stage, vschema, MEMBER, "CREATE TABLE album (id INT PRIMARY KEY)", PHOTO.format(""), "INSERT INTO album VALUES (4)")
+    cluster = stage.cluster
+    replicas = [int((cluster.local / "data" / it / "mysqld.pid").read_text()) for it in cluster.replicas(SECOND)]
+    for table, values in (("member", "(1, 'ann')"), ("photo (id, album_id)", "(1, 4)")):
+        with ThreadPoolExecutor() as pool, frozen(replicas) as thaw, cluster.admin(cluster.primary(SECOND)) as admin:
+            writing = pool.submit(pair.session.run, f"INSERT INTO {table} VALUES {values}")
+            waiting = "SELECT COUNT(*) FROM performance_schema.processlist WHERE user = 'shopper' AND info RLIKE '^(COMMIT|XA PREPARE)' AND time > 0"
+            until("the second replica set waits for its replica", lambda admin=admin, waiting=waiting: admin.value(waiting))
+            with cluster.admin() as first:
+                equal(first.value(f"SELECT COUNT(*) FROM `{pair.name}$_40`.{table.split()[0]}"), 0, "the committed rows")
+            thaw()
+            equal(writing.result(), 1, "the inserted rows")
+
+
+@scenario(305)
+def a_client_is_told_the_ids_that_one_server_would_report(stage: Stage) -> None:
+    pair = Pair(stage, VSCHEMA, MEMBER.replace("nick VARCHAR(20)", "nick INT"))
+    cases = Cases()
+    for sql in (
+        "INSERT INTO member VALUES (4, 1), (1, 2), (6, 3), (2, 4)",
+        "INSERT INTO member VALUES (3, 5), (7, 6)",
+        "INSERT INTO member VALUES (8, 7), (5, 8), (11, 9)",
+        "UPDATE member SET nick = LAST_INSERT_ID(nick + 100) WHERE id = 4",
+        "UPDATE member SET nick = LAST_INSERT_ID(nick + 100) WHERE id = 1",
+    ):
+        with cases.case(sql):
+            equal(pair.session.insert(sql), pair.plain.insert(sql), "the reported id")
+            pair.same("SELECT LAST_INSERT_ID()")
+    cases.finish()

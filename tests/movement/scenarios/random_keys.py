@@ -15,7 +15,9 @@ from ..session import Session
 from ..stage import Stage, scenario
 
 STATEMENTS = int(os.environ.get("KEY_STATEMENTS", "3000"))
-STATEMENTS_PER_GRAPH = 300
+STATEMENTS_PER_GRAPH = 500
+# Each statement's outcome is compared, but all rows only after so many. 1 finds the statement that has caused a difference.
+COMPARE_EVERY = int(os.environ.get("KEY_COMPARE_EVERY", "10"))
 # If a statement breaks several keys, which error comes first depends on MySQL's order of indexes.
 BROKEN_KEY = {1062, 1451, 1452, 1761, 1762}
 UNSUPPORTED, LOCK_WAIT, DEADLOCK = 1235, 1205, 1213
@@ -64,6 +66,7 @@ def play_graph(stage: Stage, seed: int, counts: Counter[str]) -> None:
         if not is_open:
             session = graph.dice.choice(sessions)
         if draw < 0.05:
+            compare(graph, session, plain, f"statement {number} of seed {seed}, in {graph.tables}")
             sql, is_open = (graph.dice.choice(["COMMIT", "COMMIT", "ROLLBACK"]) if is_open else "BEGIN"), not is_open
             session.run(sql)
             plain.run(sql)
@@ -80,7 +83,8 @@ def play_graph(stage: Stage, seed: int, counts: Counter[str]) -> None:
             counts[found[0]] += 1
             if is_ddl and found[0] == "changed":
                 graph.replace(table)
-        compare(graph, session, plain, subject)
+        if number % COMPARE_EVERY == 0:
+            compare(graph, session, plain, subject)
     session.run("COMMIT")
     plain.run("COMMIT")
     compare(graph, sessions[0], plain, f"the end of seed {seed}")

@@ -90,7 +90,9 @@ def shards_accept_a_duplicate_that_the_old_table_cannot_hold(stage: Stage) -> No
     """Two shards get the same primary key. The way back must not merge the two rows into one."""
     twins = Twins(stage)
     twins.run("CREATE TABLE t (id INT PRIMARY KEY, owner INT)", "INSERT INTO t VALUES (1, 1)")
-    workflow = stage.shard(twins.name, vschema_of(t=("owner", "hash")))
+    vschema = vschema_of(t=("owner", "hash"))
+    vschema["tables"]["t"]["unenforced_keys"] = ["PRIMARY"]
+    workflow = stage.shard(twins.name, vschema)
     workflow.do("switch")
     twins.session.run("INSERT INTO t VALUES (1, 4)")
     with fails("row id = 1", "Duplicate"):

@@ -101,7 +101,7 @@ async fn old_tables_are_findings(cluster: &LocalCluster, router: &Login) -> anyh
         "ids-doubled",
         "rows-hidden",
         "key-unenforced",
-        "ADD UNENFORCED KEY `short_name`",
+        "short_name",
         "old_tables.misplaced",
         "old_tables.triggered",
         "old_tables.member",

@@ -47,7 +47,7 @@ pub async fn keys_hold(cluster: &LocalCluster) -> anyhow::Result<()> {
         .connect(Some(KEYSPACE))
         .await?;
     for (sql, expected) in STEPS {
-        let found = match session.query::<String, _>(sql).await {
+        let found = match session.query::<String, _>(*sql).await {
             Ok(rows) => rows.join(" "),
             Err(mysql_async::Error::Server(error)) => error.code.to_string(),
             Err(error) => return Err(error).context(*sql),

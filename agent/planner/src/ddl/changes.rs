@@ -327,7 +327,17 @@ fn assigned_by_trigger(sql: &[u8], options: &LexOptions) -> Vec<String> {
             && text.symbol(at + 1) == b'.'
     };
     let targets = text.outermost().skip(1).filter(is_target);
-    targets.map(|it| text.lowercase(it + 2)).collect()
+    // A procedure may set an argument, if it is an OUT parameter.
+    let calls = text.positions().filter(|at| text.is(*at, "call"));
+    let arguments = calls
+        .map(|at| text.table_name(at + 1) + 1)
+        .filter(|at| text.symbol(*at) == b'(');
+    let arguments = arguments.flat_map(|at| text.rest(at).list());
+    let passed = arguments.filter(|it| it.items.len() == 3 && it.lowercase(0) == "new");
+    targets
+        .map(|it| text.lowercase(it + 2))
+        .chain(passed.map(|it| it.lowercase(2)))
+        .collect()
 }
 
 /// The columns that a trigger assigns, from its body as `information_schema.triggers` has it.
@@ -411,11 +421,14 @@ mod tests {
     fn a_trigger_sets_only_the_columns_on_the_left_of_its_assignments() {
         let changes = read(
             "CREATE TRIGGER g BEFORE INSERT ON s.t FOR EACH ROW BEGIN IF NEW.a = 1 THEN SET NEW.b = IF(1, NEW.c = 1, 0); END IF; \
-             SET @x = NEW.d, new.`E` := 2; END",
+             SET @x = NEW.d, new.`E` := 2; CALL p(NEW.f, NEW.g + 1); END",
         );
         assert_eq!(
             (changes.tables, changes.trigger_sets),
-            (vec![b"t".to_vec()], vec!["b".to_owned(), "e".to_owned()])
+            (
+                vec![b"t".to_vec()],
+                ["b", "e", "f"].map(str::to_owned).to_vec()
+            )
         );
     }
 }

@@ -9,6 +9,7 @@ use vt_sql::{
 use vt_vschema::{CompiledKeyspace, CompiledTable, TableKind, TableVindex};
 
 use super::changes::{Cascade, Changes, Verb, assigned_by_trigger_body, collation, data_type};
+use super::foreign::is_placed_by_router;
 use super::functions::varying_call;
 use super::proof::Proof;
 use crate::sharding::{Column, ColumnKind, Keys, UniqueKey};
@@ -105,7 +106,7 @@ pub fn check_statement(
             "MySQL would delete rows of {table} but keep their entries in the lookup vindex {vindex}; use DELETE instead of DROP PARTITION or TRUNCATE PARTITION"
         ));
     }
-    check_key_columns(changes, facts, entry)
+    check_key_columns(changes, facts, entry, vschema)
 }
 
 /// Checks that the DDL neither removes a column of the table's vindexes nor changes its values.
@@ -113,6 +114,7 @@ fn check_key_columns(
     changes: &Changes,
     facts: &TableFacts,
     entry: &CompiledTable,
+    vschema: &CompiledKeyspace,
 ) -> Result<(), String> {
     let table = facts.name();
     for (vindex, column) in key_columns(entry) {
@@ -138,18 +140,23 @@ fn check_key_columns(
                 "{subject}, so MySQL must not generate it, or change it by ON UPDATE or SET NULL; set it in your statements"
             ));
         }
+        if is_placed_by_router(entry) && defined.is_some_and(|it| !it.is_required) {
+            return Err(format!(
+                "{subject}, by which the table is sharded like its parent, and cannot become NULL; {COPY_ADVICE}"
+            ));
+        }
         let Some(old) = facts
             .column(&changes.name_before(column))
             .filter(|_| !facts.filled_shards.is_empty())
         else {
             continue;
         };
-        let is_converted = changes
-            .converts_to
-            .as_ref()
-            .is_some_and(|it| !old.collation.is_empty() && old.collation != *it);
-        let collation = changes.collation.as_ref().unwrap_or(&facts.collation);
-        if is_converted || defined.is_some_and(|it| !keeps_values(old, it, collation)) {
+        let place = vindex
+            .columns
+            .iter()
+            .position(|it| it == column)
+            .unwrap_or(0);
+        if !changes.keeps_rows_findable((vindex, place), (old, defined), facts, vschema) {
             return Err(format!(
                 "{subject}, and the table's rows might not be found with another type or collation. You can widen it and keep its collation; otherwise {COPY_ADVICE}"
             ));

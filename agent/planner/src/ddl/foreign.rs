@@ -5,11 +5,20 @@ use vt_sql::{
     ddl::{self, Action, OnChange},
     splice::quoted_name,
 };
-use vt_vschema::{CompiledKeyspace, ForeignKeyMode};
+use vt_vschema::{CompiledKeyspace, CompiledTable, ForeignKeyMode, Keyspace};
 
 use super::changes::Changes;
 use super::check::TableFacts;
 use crate::sharding::ForeignKey;
+
+/// Ends the name of a vindex by which a router has sharded a table like its parent.
+const OF_PARENT: &str = "_of_parent";
+
+/// Whether the entry is as a router has added it. Nobody has asked for it, so it must not outlive its use.
+pub fn is_placed_by_router(entry: &CompiledTable) -> bool {
+    matches!(&entry.vindexes[..], [only] if only.name.ends_with(OF_PARENT))
+        && entry.unenforced_keys.is_empty()
+}
 
 /// Refuses a foreign key of the table if the vschema allows none.
 pub fn check_foreign_key_mode(child: &[u8], vschema: &CompiledKeyspace) -> Result<(), String> {
@@ -61,7 +70,12 @@ impl Changes {
 
     /// The ALTER VSCHEMA that puts the rows of an empty table without an entry into the shards of their parents, so that
     /// MySQL enforces the key. `None` if no new foreign key has the sharding columns of its parent.
-    pub fn placement(&self, facts: &TableFacts, vschema: &CompiledKeyspace) -> Option<String> {
+    pub fn placement(
+        &self,
+        facts: &TableFacts,
+        vschema: &CompiledKeyspace,
+        document: &Keyspace,
+    ) -> Option<String> {
         let can_shard_by = |name: &String| match self.column(name) {
             Some(new) => new.is_required && !new.is_generated && !new.has_on_update,
             None => facts
@@ -75,6 +89,11 @@ impl Changes {
             let vindex = parent
                 .primary()
                 .filter(|it| it.vindex.function().is_some())?;
+            let kind = &document
+                .vindexes
+                .get(&vindex.name)
+                .filter(|it| it.params.is_empty())?
+                .type_name;
             let columns = vindex.columns.iter().map(|name| {
                 let place = key
                     .parent_columns
@@ -86,10 +105,11 @@ impl Changes {
                     .map(|it| quoted_name(it))
             });
             Some(format!(
-                "ALTER VSCHEMA ON {} ADD VINDEX {}({})",
+                "ALTER VSCHEMA ON {} ADD VINDEX {}({}) USING {}",
                 quoted_name(&facts.name()),
-                quoted_name(&vindex.name),
-                columns.collect::<Option<Vec<_>>>()?.join(", ")
+                quoted_name(&format!("{kind}{OF_PARENT}")),
+                columns.collect::<Option<Vec<_>>>()?.join(", "),
+                quoted_name(kind)
             ))
         })
     }

@@ -26,15 +26,15 @@ fn definition(name: &str, like: &Column) -> Vec<u8> {
 pub fn lookup_table(keyspace: &str, owner: &TableFacts, vindex: &TableVindex) -> Option<Vec<u8>> {
     let lookup = vindex.vindex.lookup()?;
     let (mut definitions, mut key) = (Vec::new(), Vec::new());
-    for name in &vindex.columns {
-        definitions.push(definition(name, owner.column(name)?));
+    for (name, owners) in lookup.from.iter().zip(&vindex.columns) {
+        definitions.push(definition(name, owner.column(owners)?));
         key.push(quoted(name.as_bytes()));
     }
     let to = quoted(lookup.to.as_bytes());
     definitions.push([&to[..], b" VARBINARY(128) NOT NULL"].concat());
     key.extend((!lookup.is_unique).then_some(to));
     definitions.push([b"PRIMARY KEY (", &key.join(&b", "[..])[..], b")"].concat());
-    let table = qualified(keyspace, lookup.table.as_bytes());
+    let table = qualified(keyspace, lookup.table_name().as_bytes());
     Some(
         [
             b"CREATE TABLE IF NOT EXISTS ",

@@ -23,10 +23,17 @@ pub struct Uses {
     /// All tables and views, those in `written` included.
     pub tables: BTreeSet<Vec<u8>>,
     pub written: BTreeSet<Vec<u8>>,
+    /// The tables of `written` that may get new rows.
+    pub inserted: BTreeSet<Vec<u8>>,
+    /// The temporary tables that it creates.
+    pub temporary: BTreeSet<Vec<u8>>,
+    /// The columns and variables that it may assign, in lower case.
+    pub assigned: BTreeSet<String>,
     /// The procedures and functions that it may call, in lower case.
     pub routines: BTreeSet<String>,
     pub calls_procedure: bool,
     pub has_user_variable: bool,
+    pub may_end_transaction: bool,
     /// Something that no sharded keyspace allows in a body.
     pub forbidden: Option<&'static str>,
 }
@@ -51,8 +58,14 @@ impl Uses {
         uses.routines
             .extend(called_functions(body, &options).into_iter().map(|it| it.0));
         let (mut list, mut outer, mut is_table_next) = (List::Other, Vec::new(), false);
+        let mut is_insert = false;
         for at in text.positions() {
             uses.note(&text, at);
+            if text.is_any(at, "insert replace delete truncate update")
+                && text.symbol(at + 1) != b'('
+            {
+                is_insert = text.is_any(at, "insert replace");
+            }
             if is_table_next && text.is_any(at, MODIFIERS) {
                 continue;
             }
@@ -76,6 +89,8 @@ impl Uses {
                         let name = text.name(text.table_name(at));
                         uses.written
                             .extend((list == List::Written).then(|| name.clone()));
+                        uses.inserted
+                            .extend((list == List::Written && is_insert).then(|| name.clone()));
                         uses.tables.insert(name);
                     }
                     None => {}
@@ -87,10 +102,22 @@ impl Uses {
 
     fn note(&mut self, text: &Words<'_>, at: usize) {
         self.has_user_variable |= text.items[at].kind == TokenKind::UserVariable;
-        if at > 0 && text.symbol(at - 1) == b'.' {
+        if at == 0 || text.is(at - 1, "set") || text.symbol(at - 1) == b',' {
+            let mut last = at;
+            while text.symbol(last + 1) == b'.' {
+                last += 2;
+            }
+            if matches!(text.symbol(last + 1), b'=' | b':') {
+                self.assigned.insert(text.lowercase(last));
+            }
+        } else if text.symbol(at - 1) == b'.' {
             return;
         }
         let is_call = text.symbol(at + 1) == b'(';
+        self.may_end_transaction |= text.is_any(
+            at,
+            "commit rollback savepoint transaction autocommit truncate",
+        ) && !is_call;
         if text.is(at, "call") {
             self.calls_procedure = true;
             self.routines
@@ -99,6 +126,9 @@ impl Uses {
             || text.is(at, "execute") && starts_statement(text, at)
         {
             self.forbidden = Some("dynamic SQL");
+        } else if text.is(at, "create") && text.is(at + 1, "temporary") {
+            let name = text.table_name(text.skip(at + 1, "temporary table if not exists"));
+            self.temporary.insert(text.name(name));
         } else if text.is_any(at, DEFINITIONS) && !is_of_temporary_table(text, at) {
             self.forbidden = Some("DDL");
         } else if text.is_any(at, "database schema") && is_call {

@@ -1,7 +1,7 @@
 //! Decides whether the triggers, routines and views of a keyspace give right results under a vschema.
 //!
 //! They run inside one server, without the router. So they may use only tables that are whole in the first shard, and
-//! then run there. They may also read reference tables.
+//! then run there. They may also read reference tables. The vschema can route a procedure to other shards: see `routed`.
 
 use std::collections::BTreeSet;
 
@@ -38,6 +38,8 @@ pub struct Reach {
     pub uses: Uses,
     /// The tables that it uses through functions.
     pub of_functions: BTreeSet<Vec<u8>>,
+    /// The routines that it may run.
+    pub routines: BTreeSet<String>,
 }
 
 impl Program {
@@ -159,12 +161,22 @@ impl Programs {
                 let is_of_function = is_of_function || other.kind == "function";
                 if is_used && seen.insert((index, is_written, is_of_function)) {
                     open.push((&other.body, is_written, is_of_function));
+                    reach
+                        .routines
+                        .extend((other.kind != "view").then(|| other.name.clone()));
                 }
             }
             let all = &mut reach.uses;
             reach
                 .of_functions
                 .extend(uses.tables.iter().filter(|_| is_of_function).cloned());
+            all.inserted.extend(if is_written {
+                uses.tables.clone()
+            } else {
+                uses.inserted
+            });
+            all.assigned.extend(uses.assigned);
+            all.temporary.extend(uses.temporary);
             all.written.extend(if is_written {
                 uses.tables.clone()
             } else {
@@ -172,6 +184,7 @@ impl Programs {
             });
             all.tables.extend(uses.tables);
             all.has_user_variable |= uses.has_user_variable;
+            all.may_end_transaction |= uses.may_end_transaction;
             all.forbidden = all.forbidden.or(uses.forbidden);
         }
         reach
@@ -205,6 +218,18 @@ impl Programs {
         let (uses, shown) = (&reach.uses, |it: &[u8]| {
             String::from_utf8_lossy(it).into_owned()
         });
+        let is_routine = ["procedure", "function"].contains(&&*program.kind);
+        let own = vschema.routine(&program.name).filter(|_| is_routine);
+        let is_disabled = |name: &&String| vschema.routine(name).is_some_and(|it| it.disabled);
+        if own.is_some_and(|it| it.disabled) {
+            return None;
+        } else if let Some(name) = reach.routines.iter().find(is_disabled) {
+            return Some(format!(
+                "calls routine {name}, which is disabled under `routines` in the vschema"
+            ));
+        } else if let Some(routine) = own.filter(|_| uses.forbidden.is_none()) {
+            return self.reason_against_routing(program, routine, reach, vschema);
+        }
         // The router plans the query of a view, and may run it in any shard.
         if program.kind == "view" {
             let table = shown(reach.of_functions.first()?);
@@ -259,24 +284,41 @@ impl Programs {
         ))
     }
 
-    /// A foreign key that spans shards, and that a write to this table or one of its cascades may have to obey.
-    fn spanning_key(&self, table: &str, vschema: &CompiledKeyspace) -> Option<&ForeignKey> {
+    /// The table, and those that its cascades reach.
+    pub(super) fn with_cascades<'a>(
+        &'a self,
+        table: &'a str,
+        vschema: &CompiledKeyspace,
+    ) -> Vec<&'a str> {
         let mut reached = vec![table];
         let mut next = 0;
         while let Some(table) = reached.get(next).copied() {
-            let is_it = |name: &String| vschema.is_same_table(name.as_bytes(), table.as_bytes());
             for key in &self.foreign_keys {
-                if (is_it(&key.parent) || next == 0 && is_it(&key.child)) && spans(key, vschema) {
-                    return Some(key);
-                }
                 let cascades = [true, false].map(|it| key.action(it)) != [OnChange::Restrict; 2];
-                if is_it(&key.parent) && cascades && !reached.contains(&key.child.as_str()) {
+                if vschema.is_same_table(key.parent.as_bytes(), table.as_bytes())
+                    && cascades
+                    && !reached.contains(&key.child.as_str())
+                {
                     reached.push(&key.child);
                 }
             }
             next += 1;
         }
-        None
+        reached
+    }
+
+    /// A foreign key that spans shards, and that a write to this table or one of its cascades may have to obey.
+    pub(super) fn spanning_key(
+        &self,
+        table: &str,
+        vschema: &CompiledKeyspace,
+    ) -> Option<&ForeignKey> {
+        let reached = self.with_cascades(table, vschema);
+        let is = |one: &str, other: &str| vschema.is_same_table(one.as_bytes(), other.as_bytes());
+        self.foreign_keys.iter().find(|key| {
+            (is(&key.child, table) || reached.iter().any(|it| is(&key.parent, it)))
+                && spans(key, vschema)
+        })
     }
 
     pub fn problems(&self, vschema: &CompiledKeyspace) -> Vec<String> {
@@ -287,7 +329,7 @@ impl Programs {
     }
 }
 
-fn entry<'a>(vschema: &'a CompiledKeyspace, table: &[u8]) -> &'a CompiledTable {
+pub(super) fn entry<'a>(vschema: &'a CompiledKeyspace, table: &[u8]) -> &'a CompiledTable {
     vschema.table(table).unwrap_or(CompiledTable::unlisted())
 }
 

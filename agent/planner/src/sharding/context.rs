@@ -52,6 +52,11 @@ pub fn with_context(
         (route, last) if last.is_empty() => route,
         (route, last) => Route::Steps([route.into_steps()?, last].concat()),
     };
+    if questions.must_insert.get() {
+        let mut steps = route.into_steps()?;
+        steps.iter_mut().for_each(|it| it.must_insert = it.counts);
+        route = Route::Steps(steps);
+    }
     for part in route
         .parts_mut()
         .into_iter()
@@ -62,6 +67,7 @@ pub fn with_context(
     Ok(Plan {
         route,
         relies_on_locks: questions.relies_on_locks.get(),
+        last_row_id: questions.last_row_id.get(),
         fetches: fetches.into_inner(),
         new_ids: questions.new_ids.take(),
         has_sequence: questions.has_sequence.get(),
@@ -193,6 +199,15 @@ impl Statement<'_> {
     /// Whether a value that does not fit its column is an error.
     pub fn is_strict(&self) -> bool {
         self.catalog.is_strict() && !self.ignores()
+    }
+
+    /// Whether the statement is a REPLACE, or an INSERT with IGNORE or ON DUPLICATE KEY UPDATE.
+    pub fn is_upsert(&self) -> bool {
+        let updates = self
+            .tree
+            .child(self.tree.root(), |it| it == NodeKind::OnDuplicate);
+        updates.is_some()
+            || matches!(self.kind(), NodeKind::Insert { ignore, replace, .. } if ignore || replace)
     }
 
     /// Whether the statement is a write with IGNORE.

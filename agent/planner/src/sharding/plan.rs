@@ -209,6 +209,11 @@ pub struct WriteStep {
     pub inserts_one: bool,
     /// Whether the step is an INSERT that only validates its row and fires its triggers, and then meets a duplicate.
     pub meets_duplicate: bool,
+    /// Whether the step inserts one row that may conflict in a key whose values only the server knows. The planner
+    /// could not follow what MySQL then does to the other row, so the statement is refused.
+    pub must_insert: bool,
+    /// For the UPDATE that replaces an upsert: the id of its row, which MySQL reports if the row changes.
+    pub insert_id: Option<u64>,
     /// For a write to a lookup table: the owner's unique key, as `table.key`, which error 1062 is to name.
     pub key_name: Option<String>,
 }
@@ -221,6 +226,8 @@ impl WriteStep {
             twice: false,
             inserts_one: false,
             meets_duplicate: false,
+            must_insert: false,
+            insert_id: None,
             key_name: None,
         }
     }
@@ -269,6 +276,8 @@ pub struct Plan {
     pub reads_clock: bool,
     /// Whether a foreign key relies on rows that the write only locks. Their servers must then confirm the commit too.
     pub relies_on_locks: bool,
+    /// The AUTO_INCREMENT value of the last row of an INSERT into several shards. MySQL reports it if it generates none.
+    pub last_row_id: Option<u64>,
     pub scatter: Scatter,
     /// Set if the query joins only a table's first rows, and so is correct only if it returns this many rows. Otherwise
     /// it is planned again, with the actual count in [`Answers::returned`].
@@ -303,6 +312,7 @@ impl Plan {
             has_sequence: false,
             reads_clock: false,
             relies_on_locks: false,
+            last_row_id: None,
             scatter: Scatter::default(),
             rows_expected: None,
             answers: Answers::default(),

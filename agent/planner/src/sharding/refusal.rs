@@ -86,6 +86,11 @@ pub enum Refusal {
         "Duplicate entry, inserted by another session at the same time; run the statement again"
     )]
     Overtaken,
+    #[error(
+        "This is not supported in a sharded keyspace yet: REPLACE, IGNORE or ON DUPLICATE KEY UPDATE that meets a row by a unique value \
+         which MySQL computes; look for the row with SELECT, then INSERT or UPDATE it"
+    )]
+    ComputedConflict,
     #[error("Duplicate entry '{value}' for key '{key}'")]
     Duplicate { value: String, key: String },
     #[error("Cannot add or update a child row: a foreign key constraint fails ({0})")]
@@ -131,6 +136,7 @@ impl Refusal {
         match self {
             Refusal::Syntax(_)
             | Refusal::Construct(_)
+            | Refusal::ComputedConflict
             | Refusal::Definition(_)
             | Refusal::Inexact(..)
             | Refusal::NoKey(_)

@@ -1,7 +1,7 @@
 //! The router's own lookups on the keyspaces of a statement: their shards, and which keyspace is the statement's
 //! default.
 
-use std::cell::OnceCell;
+use std::cell::{OnceCell, RefCell};
 use std::collections::BTreeSet;
 use std::rc::Rc;
 
@@ -27,6 +27,8 @@ pub struct Routines {
     /// The functions that use tables, and those that use the session's state, in lower case.
     pub with_tables: BTreeSet<String>,
     pub of_session: BTreeSet<String>,
+    /// The routed procedures whose writes were found to need no router.
+    pub checked: RefCell<BTreeSet<String>>,
 }
 
 impl StatementCatalog {

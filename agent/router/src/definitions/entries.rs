@@ -1,7 +1,7 @@
 //! Updates a table's vschema entry for CREATE TABLE and ALTER TABLE: a new child joins its parent, a renamed column
 //! keeps its vindex, and a dropped unique key takes its lookup along.
 
-use vt_planner::ddl::{Changes, Verb};
+use vt_planner::ddl::{Changes, Verb, is_placed_by_router};
 use vt_sql::{LexOptions, splice::quoted_name};
 use vt_vschema::{AlterVschema, CompiledKeyspace, CompiledTable, Keyspace, OWN_LOOKUP_SUFFIX};
 
@@ -45,6 +45,13 @@ impl Draft {
     }
 }
 
+fn drop_entry(table: &[u8]) -> String {
+    format!(
+        "ALTER VSCHEMA DROP TABLE {}",
+        quoted_name(&String::from_utf8_lossy(table))
+    )
+}
+
 impl Inspector<'_> {
     /// The keyspace's present vschema.
     pub fn draft(&self, compiled: &CompiledKeyspace) -> Draft {
@@ -65,6 +72,17 @@ impl Inspector<'_> {
         draft: &mut Draft,
         can_undo: bool,
     ) -> Result<VschemaSteps, Failure> {
+        if changes.drops && can_undo {
+            let placed = changes
+                .tables
+                .iter()
+                .filter(|it| draft.compiled.table(it).is_some_and(is_placed_by_router));
+            let after = placed.map(|it| drop_entry(it)).collect();
+            return Ok(VschemaSteps {
+                after,
+                ..VschemaSteps::default()
+            });
+        }
         let is_definition = matches!(changes.verb, Verb::CreateTable | Verb::AlterTable);
         let ([name], true) = (
             &changes.tables[..],
@@ -82,9 +100,58 @@ impl Inspector<'_> {
             }
             _ => VschemaSteps::default(),
         };
+        let steps = self
+            .unplace_if_needed(changes, (name, draft), can_undo, steps)
+            .await?;
         let all = [&steps.before[..], &steps.after].concat();
         if !all.is_empty() {
             *draft = draft.altered(self.keyspace().name, &all)?;
+        }
+        Ok(steps)
+    }
+
+    /// Drops the entry of an empty table if the DDL does not fit it, and a router has added it or its column goes.
+    async fn unplace_if_needed(
+        &self,
+        changes: &Changes,
+        (name, draft): (&[u8], &Draft),
+        can_undo: bool,
+        steps: VschemaSteps,
+    ) -> Result<VschemaSteps, Failure> {
+        let entry = draft
+            .compiled
+            .table(name)
+            .filter(|_| steps.before.is_empty());
+        let is_placed = entry.is_some_and(is_placed_by_router);
+        // Django drops the columns of a table's foreign keys before it drops the table.
+        let loses_key = entry.is_some_and(|it| {
+            it.vindexes.len() == 1 && it.auto_increment.is_none() && changes.removes_columns()
+        });
+        if (is_placed || loses_key && can_undo)
+            && self
+                .check_statement(changes, &draft.compiled)
+                .await
+                .is_err_and(|it| super::is_refusal(&it))
+            && self.facts(name).await?.filled_shards.is_empty()
+        {
+            let restore = entry.and_then(CompiledTable::primary).map(|vindex| {
+                let columns = Vec::from_iter(vindex.columns.iter().map(|it| quoted_name(it)));
+                let table = quoted_name(&String::from_utf8_lossy(name));
+                format!(
+                    "ALTER VSCHEMA ON {table} ADD VINDEX {}({})",
+                    quoted_name(&vindex.name),
+                    columns.join(", ")
+                )
+            });
+            return Ok(VschemaSteps {
+                before: vec![drop_entry(name)],
+                undo: Vec::from_iter(restore),
+                warnings: Vec::from_iter((!is_placed).then(|| format!(
+                    "the empty table {} has lost its sharding column and its vschema entry; its rows will go to the first shard",
+                    String::from_utf8_lossy(name)
+                ))),
+                ..VschemaSteps::default()
+            });
         }
         Ok(steps)
     }
@@ -104,7 +171,7 @@ impl Inspector<'_> {
         let is_new = facts.filled_shards.is_empty()
             && facts.is_table() == (changes.verb == Verb::AlterTable);
         let Some(statement) = changes
-            .placement(&facts, &draft.compiled)
+            .placement(&facts, &draft.compiled, &draft.document)
             .filter(|_| is_new)
         else {
             return Ok(steps);
@@ -120,10 +187,7 @@ impl Inspector<'_> {
             other => other?,
         };
         steps.before.push(statement);
-        steps.undo.push(format!(
-            "ALTER VSCHEMA DROP TABLE {}",
-            quoted_name(&facts.name())
-        ));
+        steps.undo.push(drop_entry(name));
         Ok(steps)
     }
 

@@ -3,7 +3,9 @@
 use std::collections::BTreeSet;
 
 use vt_interpreter::Row;
-use vt_planner::ddl::{Cascade, Changes, TableFacts, UniqueCheck, altered_lookup_table};
+use vt_planner::ddl::{
+    Cascade, Changes, TableFacts, UniqueCheck, altered_lookup_table, lookup_table,
+};
 use vt_planner::sharding::{Catalog, Column, Details, Keys, Keyspace, NEUTRAL_SCHEMA, Part, Shard};
 use vt_sql::ddl::NameCase;
 use vt_sql::value::hex;
@@ -207,7 +209,7 @@ impl<'a> Inspector<'a> {
         Ok(facts)
     }
 
-    /// An ALTER TABLE for each lookup table whose types differ from this table's, and whether a router created it.
+    /// DDL for each lookup table that is missing or whose types differ from this table's, and whether routers keep it.
     pub async fn lookup_changes(&self, table: &[u8]) -> Result<Vec<(Vec<u8>, bool)>, Failure> {
         let (keyspace, mut all) = (self.keyspace(), Vec::new());
         let entry = keyspace.vschema.and_then(|it| it.table(table));
@@ -221,8 +223,14 @@ impl<'a> Inspector<'a> {
                 home.columns(lookup.table_name().as_bytes()).await?,
                 self.columns(table).await?,
             );
-            let sql = altered_lookup_table(name, &own, &owner, vindex);
-            all.extend(sql.map(|it| (it, lookup.table.ends_with(OWN_LOOKUP_SUFFIX))));
+            // A dump lacks the lookup tables that routers keep, because they are hidden.
+            let is_own = lookup.table.ends_with(OWN_LOOKUP_SUFFIX);
+            let sql = if is_own && !own.is_table() {
+                lookup_table(name, &owner, vindex)
+            } else {
+                altered_lookup_table(name, &own, &owner, vindex)
+            };
+            all.extend(sql.map(|it| (it, is_own)));
         }
         Ok(all)
     }

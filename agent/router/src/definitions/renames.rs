@@ -31,6 +31,7 @@ impl VschemaSteps {
             after: [self.after, later.after].concat(),
             undo: [later.undo, self.undo].concat(),
             unused_tables: self.unused_tables,
+            warnings: [self.warnings, later.warnings].concat(),
             ..later
         }
     }

@@ -6,6 +6,7 @@ mod keys;
 mod lookups;
 mod tables;
 mod temporary;
+mod trial;
 mod yielding;
 
 use std::rc::Rc;

@@ -1,19 +1,27 @@
 //! CALL, and statements that call stored functions, in a sharded keyspace. A function that uses no table runs in any
 //! shard. With other routines the whole statement runs in the first shard, if all tables that it reaches are there.
+//! The vschema may instead route a procedure by an argument.
 
 use std::borrow::Cow;
 use std::collections::BTreeSet;
 use std::rc::Rc;
 
-use vt_planner::ddl::{Program, Programs, called_functions, functions_of_session};
-use vt_planner::sharding::{Part, Refusal};
+use vt_planner::ddl::{
+    Program, Programs, RoutedCall, Uses, called_functions, functions_of_session,
+    routed_write_problem,
+};
+use vt_planner::sharding::{Part, Refusal, Shard};
 use vt_planner::vitess::in_shard;
-use vt_sql::{Kind, Traits};
+use vt_sql::{
+    Kind, Traits,
+    splice::{qualified, quoted},
+};
+use vt_vschema::CompiledKeyspace;
 
 use super::Executor;
 use crate::analysis::Analysis;
 use crate::backend::Failure;
-use crate::catalog::{Routines, StatementCatalog};
+use crate::catalog::{Home, Routines, StatementCatalog};
 use crate::definitions::Inspector;
 
 fn refuse<T>(what: String) -> Result<T, Failure> {
@@ -74,32 +82,112 @@ impl Executor<'_> {
         if !is_call && !calls.iter().any(|it| routines.with_tables.contains(&it.0)) {
             return Ok(None);
         }
+        let routed = RoutedCall::of(sql, &self.state.common.lex, home.vschema);
         let statement = Program::of_statement(sql);
+        let procedure = routed
+            .as_ref()
+            .and_then(|it| routines.programs.procedure(&it.procedure));
+        let (routed, statement) = (
+            routed.filter(|_| procedure.is_some()),
+            procedure.unwrap_or(&statement),
+        );
         let (reach, mut vschema) = (
-            routines.programs.reach(&statement),
+            routines.programs.reach(statement),
             Cow::Borrowed(&**home.vschema),
         );
         if reach.uses.tables.iter().any(|it| vschema.is_in_doubt(it)) {
             let inspector = Inspector::new(self.own_account(), home.keyspace)?;
             vschema = Cow::Owned(inspector.with_name_case(&vschema).await?);
         }
-        let first = home.shards.first().ok_or(Refusal::Confused)?;
-        if let Some(problem) = routines.programs.problem_of(&statement, &reach, &vschema)
+        if let Some(problem) = routines.programs.problem_of(statement, &reach, &vschema)
             && home.shards.len() > 1
         {
             return Err(Refusal::Definition(problem).into());
         }
+        let (shard, text) = if let Some(call) = routed {
+            let shard = Box::pin(self.shard_of_call(&call, &home, &routines, &vschema)).await?;
+            let name = qualified(&shard.schema, call.procedure.as_bytes());
+            (
+                shard,
+                [&sql[..call.name.start], &name, &sql[call.name.end..]].concat(),
+            )
+        } else {
+            let first = home.shards.first().ok_or(Refusal::Confused)?;
+            (
+                first,
+                in_shard(sql, &analysis.first, home.keyspace, &first.schema),
+            )
+        };
+        let has_variable = reach.uses.has_user_variable || Uses::of(sql).has_user_variable;
+        self.check_replica_set(shard, has_variable, reach.uses.may_end_transaction)?;
+        Ok(Some(Part::new(shard.set, shard.schema.clone(), text)))
+    }
+
+    /// Refuses a routine that would miss the session's variables, or end only a part of its transaction.
+    fn check_replica_set(
+        &self,
+        shard: &Shard,
+        has_variable: bool,
+        may_end_transaction: bool,
+    ) -> Result<(), Failure> {
         let lease = self.state.lease.as_ref().filter(|_| self.state.is_bound());
         let is_elsewhere =
-            lease.is_some_and(|it| self.worker.catalog.number(&it.place.replica_set) != first.set);
-        if reach.uses.has_user_variable && is_elsewhere {
+            lease.is_some_and(|it| self.worker.catalog.number(&it.place.replica_set) != shard.set);
+        if has_variable && is_elsewhere {
             return refuse(
-                "a stored routine with user variables, while the session's variables are on another replica set than the first \
-                 shard; set a user variable before the transaction begins".to_owned(),
+                "a stored routine with user variables, while the session's variables are on another replica set than the \
+                 routine's shard; set a user variable before the transaction begins, or use another connection".to_owned(),
             );
         }
-        let sql = in_shard(sql, &analysis.first, home.keyspace, &first.schema);
-        Ok(Some(Part::new(first.set, first.schema.clone(), sql)))
+        let is_distributed = is_elsewhere || self.transaction.is_distributed();
+        if may_end_transaction && is_distributed && self.transaction.has_open_part(self.state) {
+            return refuse(
+                "a procedure that may commit or roll back, in a transaction on other replica sets than that of its shard; \
+                 end the transaction before the CALL".to_owned(),
+            );
+        }
+        Ok(())
+    }
+
+    /// Checks the writes of a routed procedure, and finds the shard that its argument names.
+    async fn shard_of_call<'h>(
+        &mut self,
+        call: &RoutedCall,
+        home: &Home<'h>,
+        routines: &Routines,
+        vschema: &CompiledKeyspace,
+    ) -> Result<&'h Shard, Failure> {
+        let (programs, name) = (&routines.programs, &call.procedure);
+        if !routines.checked.borrow().contains(name) {
+            let uses = programs
+                .reach(programs.procedure(name).ok_or(Refusal::Confused)?)
+                .uses;
+            let inspector = Inspector::new(self.own_account(), home.keyspace)?;
+            for table in &uses.written {
+                let (facts, keys) = (
+                    inspector.columns(table).await?,
+                    inspector.keys(table).await?,
+                );
+                let written = (&table[..], &facts.columns[..], &keys);
+                if let Some(problem) = routed_write_problem(programs, &uses, written, vschema) {
+                    return Err(Refusal::Definition(format!("procedure {name} {problem}")).into());
+                }
+            }
+            routines.checked.borrow_mut().insert(name.clone());
+        }
+        let probe = call.probe.clone().map_err(Refusal::Construct)?;
+        let route = Box::pin(self.plan_inner(&probe)).await?.route;
+        let is_named = |shard: &&Shard| {
+            let schema = quoted(shard.schema.as_bytes());
+            let mut texts = route.parts().iter().map(|it| &it.text.bytes);
+            texts.any(|text| text.windows(schema.len()).any(|it| it == schema))
+        };
+        match Vec::from_iter(home.shards.iter().filter(is_named))[..] {
+            [shard] => Ok(shard),
+            _ => refuse(format!(
+                "a CALL of {name} whose argument names no single shard; pass a value of the sharding column's type"
+            )),
+        }
     }
 
     async fn routines(&self, catalog: &StatementCatalog) -> Result<Rc<Routines>, Failure> {
@@ -123,6 +211,7 @@ fn sorted(programs: Programs) -> Routines {
     Routines {
         with_tables: BTreeSet::from_iter(with_tables.map(|it| it.name.to_lowercase())),
         of_session: functions_of_session(&Vec::from_iter(bodies)),
+        checked: Default::default(),
         programs,
     }
 }

@@ -350,6 +350,14 @@ impl Servers for Executor<'_> {
         before
     }
 
+    async fn confirm_primaries(&mut self) -> Result<(), Failure> {
+        Ok(Box::pin(self.transaction.confirm_primaries(self.worker, self.state)).await?)
+    }
+
+    fn rely_on_locks(&mut self) {
+        self.state.relies_on_locks = true;
+    }
+
     fn leftovers(&mut self) -> &mut Leftovers {
         self.transaction.leftovers()
     }

@@ -31,11 +31,15 @@ impl Executor<'_> {
         );
         let write =
             async |this: &mut Self| this.run_atomically(&steps, plan.new_ids.as_ref()).await;
-        if plan.reads_clock && !is_single {
+        let mut changes = if plan.reads_clock && !is_single {
             self.at_one_time(write).await
         } else {
             write(self).await
+        }?;
+        if changes.last_insert_id != 0 && changes.first_number.is_none() {
+            changes.last_insert_id = plan.last_row_id.unwrap_or(changes.last_insert_id);
         }
+        Ok(changes)
     }
 
     /// Gives all statements of `write` the same NOW(): that of the router's clock, unless the session has set one.
@@ -173,9 +177,9 @@ impl Executor<'_> {
         new_ids: Option<&NewIds>,
     ) -> Result<Changes, Failure> {
         if steps.len() < 2
-            && steps
-                .iter()
-                .all(|it| matches!(it.what, StepKind::Part(_)) && !it.inserts_one)
+            && steps.iter().all(|it| {
+                matches!(it.what, StepKind::Part(_)) && !it.inserts_one && !it.must_insert
+            })
         {
             // No savepoint is needed: MySQL itself rolls back a single statement that fails.
             return run_steps(self, steps, new_ids).await;

@@ -15,7 +15,7 @@ pub const CLOCK: &[u8] = b"timestamp";
 
 /// The variables that the server is asked to track, sorted. `*` would also report every statement's id. A session that
 /// sets any other variable is pinned to its connection.
-const TRACKED: [&str; 92] = [
+const TRACKED: [&str; 93] = [
     "auto_increment_increment",
     "auto_increment_offset",
     "autocommit",
@@ -74,6 +74,7 @@ const TRACKED: [&str; 92] = [
     "range_optimizer_max_mem_size",
     "read_buffer_size",
     "read_rnd_buffer_size",
+    "restrict_fk_on_non_standard_key",
     "resultset_metadata",
     "select_into_buffer_size",
     "select_into_disk_sync",
@@ -205,6 +206,9 @@ pub fn default_assignments(present: &Settings, wanted: &Settings, handshake: u8)
             (name @ ("character_set_client" | "character_set_results"), Some(it)) => {
                 (name, it.character_set)
             }
+            // DEFAULT would turn these two off.
+            (name @ "foreign_key_checks", _) => (name, "@@GLOBAL.foreign_key_checks"),
+            (name @ "unique_checks", _) => (name, "@@GLOBAL.unique_checks"),
             (name, _) => (name, "DEFAULT"),
         };
         format!("@@SESSION.{name}={value}").into_bytes()
@@ -273,6 +277,16 @@ mod tests {
             String::from_utf8(out).unwrap(),
             "@@SESSION.character_set_results=NULL,@@SESSION.long_query_time=1.500000,\
              @@SESSION.max_execution_time=100,@@SESSION.sql_mode=_utf8mb4'',@@SESSION.time_zone=_utf8mb4'+0''1'"
+        );
+    }
+
+    #[test]
+    fn key_checks_return_to_the_global_value_because_default_turns_them_off() {
+        let present = settings(&[("foreign_key_checks", "OFF"), ("unique_checks", "ON")]);
+        let found = default_assignments(&present, &Settings::new(), 0).join(&b',');
+        assert_eq!(
+            String::from_utf8_lossy(&found),
+            "@@SESSION.foreign_key_checks=@@GLOBAL.foreign_key_checks,@@SESSION.unique_checks=@@GLOBAL.unique_checks"
         );
     }
 

@@ -364,6 +364,9 @@ impl Login<'_> {
 
     /// Selects the database, if the client has named one, and sends the OK.
     async fn accept(&mut self, database: &[u8], sequence: u8) -> Result<(), End> {
+        let rehearsed = database.strip_suffix(b"@rehearsal");
+        self.state.is_rehearsal = rehearsed.is_some();
+        let database = rehearsed.unwrap_or(database);
         if !database.is_empty()
             && let Err(error) = select_database(self.worker, self.state, database)
         {

@@ -1,10 +1,12 @@
 //! A transaction's participants, which are its connections to replica sets other than the first: which participant
 //! gets a statement, how it joins the transaction, and how losing one participant affects the others.
 
+use std::cell::RefCell;
 use std::rc::Rc;
+use std::time::SystemTime;
 
 use vt_interpreter::Lookups;
-use vt_proto::atomic_commit::CommitId;
+use vt_proto::atomic_commit::{CommitId, Xid};
 use vt_proto::ids::ReplicaSetName;
 use vt_sql::Traits;
 use vt_wire::ServerStatus;
@@ -12,10 +14,13 @@ use vt_wire::error_code::{self, ErrorCode};
 use vt_wire::scanner::Summary;
 
 use super::branches::commit_alone;
+use super::branches::run_step;
+use super::parallel::finish;
 use super::pending::Effect;
 use super::{ROLLBACK, Transaction};
 use crate::backend::sink::Sink;
 use crate::backend::{Failure, PreparedUse, Request, Target, Worker, internal, settle, single};
+use crate::error::RouterError;
 use crate::state::{Joined, State, Xa};
 
 /// Lookup vindex transactions use READ COMMITTED: with gap locks, two sessions inserting new values would deadlock.
@@ -28,6 +33,9 @@ const BEGIN_UNCOMMITTED: [&[u8]; 2] = [
     b"SET TRANSACTION ISOLATION LEVEL READ UNCOMMITTED",
     b"START TRANSACTION",
 ];
+
+/// MySQL's errors for a missing privilege and a missing table.
+const WITHOUT_RECEIPTS: [ErrorCode; 2] = [1142, 1146];
 
 #[derive(Default)]
 pub(super) struct Joining {
@@ -231,6 +239,54 @@ impl Transaction {
             let _ = internal::run_here(worker, own, ROLLBACK.as_bytes()).await;
             self.release_others(worker);
         }
+    }
+
+    /// Commits a receipt on each READ UNCOMMITTED connection whose replica set has no write of this transaction. No
+    /// replica acknowledges that for a primary that was replaced.
+    pub async fn confirm_primaries(
+        &mut self,
+        worker: &Worker,
+        own: &State,
+    ) -> Result<(), RouterError> {
+        let members = self.others.iter().filter(|it| !it.is_side_connection);
+        let writers = members
+            .map(|it| &it.state)
+            .chain([own])
+            .filter(|it| it.has_written);
+        let written = Vec::from_iter(
+            writers.filter_map(|it| Some(it.lease.as_ref()?.place.replica_set.clone())),
+        );
+        let unproven = self
+            .others
+            .iter_mut()
+            .filter(|it| it.reads_uncommitted && !written.contains(&it.replica_set));
+        let failure = RefCell::new(None);
+        let steps = unproven.map(|participant| {
+            let (state, failure) = (&mut participant.state, &failure);
+            let decider = ReplicaSetName::clone(&participant.replica_set);
+            Box::pin(async move {
+                let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
+                let id = CommitId::new(now.as_millis() as u64, rand::random());
+                let receipt = Xid { id, number: 0, decider }.insert_receipt();
+                let confirmed = match run_step(worker, state, &receipt).await {
+                    // An agent of an earlier release may not have made the table yet.
+                    Err(error) if WITHOUT_RECEIPTS.contains(&error.code()) => return,
+                    Err(error) => Err(error),
+                    Ok(_) => run_step(worker, state, "COMMIT AND NO CHAIN NO RELEASE").await,
+                };
+                if let Err(error) = confirmed {
+                    // The client's own transaction is unharmed, whatever has become of the receipt.
+                    state.broken = None;
+                    *failure.borrow_mut() = Some(RouterError::OfServer {
+                        code: error_code::UNKNOWN_ERROR,
+                        sql_state: *b"HY000",
+                        message: format!("vitrail: a unique key could not be checked, so the statement has changed nothing; send it again. The cause: {error}"),
+                    });
+                }
+            })
+        });
+        finish(steps.collect(), false).await;
+        failure.into_inner().map_or(Ok(()), Err)
     }
 
     /// Releases the READ UNCOMMITTED connections early, so that a long transaction does not hold extra connections.

@@ -48,7 +48,7 @@ impl Stored {
             )),
             (Stored::LooseText | Stored::ExactText | Stored::Bytes, Reads::Numbers) => Some((
                 Severity::Warning,
-                "the column holds text, and a row whose text is not a number is refused",
+                "the column holds text, and this vindex is meant for numbers; `unicode_loose_xxhash` is for text",
             )),
             (Stored::LooseText, Reads::Bytes) => Some((
                 Severity::Warning,

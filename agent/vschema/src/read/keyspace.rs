@@ -1,7 +1,7 @@
 //! Reads the fields of a keyspace, its vindexes and its tables.
 
 use super::super::document::{
-    AutoIncrement, Column, ColumnVindex, ForeignKeyMode, Keyspace, MultiTenantSpec, Table,
+    AutoIncrement, Column, ColumnVindex, ForeignKeyMode, Keyspace, MultiTenantSpec, Routine, Table,
     VindexDefinition,
 };
 use super::super::finding::{Item, Severity};
@@ -29,6 +29,12 @@ impl VschemaReader {
                         keyspace.vindexes.insert(name, vindex);
                     }
                 }
+                "routines" => {
+                    for (name, node) in self.entries(node, &name) {
+                        let routine = self.routine(node, &name);
+                        keyspace.routines.insert(name, routine);
+                    }
+                }
                 "tables" => {
                     for (name, node) in self.entries(node, &name) {
                         let table = self.table(node, &name);
@@ -39,6 +45,19 @@ impl VschemaReader {
             }
         }
         keyspace
+    }
+
+    fn routine(&mut self, node: Node<'_>, routine_name: &str) -> Routine {
+        let mut routine = Routine::default();
+        for (name, node) in self.fields(node, routine_name) {
+            match name.as_str() {
+                "table" => routine.table = self.text(node, &name),
+                "argument" => routine.argument = self.number(node, &name).try_into().unwrap_or(0),
+                "disabled" => routine.disabled = self.flag(node, &name),
+                _ => self.unknown(node, &name),
+            }
+        }
+        routine
     }
 
     fn foreign_key_mode(&mut self, node: Node<'_>) -> ForeignKeyMode {

@@ -68,7 +68,11 @@ impl Column {
     pub fn id(&self, value: Value<'_>) -> Option<KeyspaceId> {
         let text = &mut TextBuffer::default();
         Some(match self {
-            Column::Hash => des::block(value.bits()?).to_be_bytes().into(),
+            Column::Hash => match (value.bits(), value) {
+                (Some(bits), _) => des::block(bits).to_be_bytes().into(),
+                (None, Value::Bytes(text)) => return hash_of_text(text),
+                (None, _) => return None,
+            },
             Column::XxHash => xxhash(value.text(text)).into(),
             Column::Binary => value.text(text).into(),
             Column::BinaryMd5 => md5(value.text(text)).into(),
@@ -141,3 +145,38 @@ fn static_map(params: &mut ParamReader<'_>) -> Result<Column, VindexError> {
 
 pub(super) const OF_ONE_COLUMN: &str =
     "a single-column vindex type that needs no lookup table, such as `hash` or `xxhash`";
+
+/// Text that compares equal to a number is in that number's shard, so that an integer column can become a text column.
+#[cold]
+fn hash_of_text(text: &[u8]) -> Option<KeyspaceId> {
+    let digits = unicode::as_number(text).unwrap_or_default();
+    let number = digits.parse().map(Value::Unsigned);
+    match number.or_else(|_| digits.parse().map(Value::Signed)) {
+        Ok(number) => Column::Hash.id(number),
+        Err(_) => Column::LooseXxHash.id(Value::Bytes(text)),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn hash_puts_text_where_equal_text_and_an_equal_number_are() {
+        let id = |text: &str| Column::Hash.id(Value::Bytes(text.as_bytes())).unwrap();
+        for (text, number) in [
+            ("17", 17),
+            ("17  ", 17),
+            ("\u{ff11}\u{ff17}", 17),
+            ("-5", -5),
+        ] {
+            assert_eq!(
+                Some(id(text)),
+                Column::Hash.id(Value::Signed(number)),
+                "{text}"
+            );
+        }
+        assert_eq!(id("Ann"), id("ann "));
+        assert_ne!(id("ann"), id("bob"));
+    }
+}

@@ -18,7 +18,7 @@ pub struct Function(Kind);
 /// How a vindex function interprets a value, which determines which values it treats as equal.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Reads {
-    /// As an integer. Any other value has no keyspace id.
+    /// As an integer. Only `hash` gives other text a keyspace id.
     Numbers,
     /// As text, compared byte by byte.
     Bytes,
@@ -159,6 +159,11 @@ impl Function {
             Kind::Column(column) => column.value(id),
             _ => None,
         }
+    }
+
+    /// Whether texts that differ only in case, accents or trailing spaces get one id, as do an integer and its digits.
+    pub fn is_loose(&self, column: usize) -> bool {
+        self.0 == Kind::Column(Column::Hash) || self.reads(column) == Reads::LooseText
     }
 
     /// How the function interprets the values of the column with this zero-based index.

@@ -77,6 +77,17 @@ pub(super) fn fold(text: &[u8], mut put: impl FnMut(&[u8])) -> Option<()> {
     Some(())
 }
 
+/// The digits and minus signs that have the same weights as the text, if there are such.
+pub(super) fn as_number(text: &[u8]) -> Option<String> {
+    let mut weights = Vec::new();
+    fold(text, |piece| weights.extend(piece))?;
+    let character = |weight: &[u8]| {
+        let mut all = "0123456789-".chars();
+        all.find(|it| ASCII[*it as usize].to_be_bytes() == weight)
+    };
+    weights.chunks(2).map(character).collect()
+}
+
 /// The weights of the longest contraction that begins with these two characters. Advances `rest` past it.
 fn contraction(first: char, second: char, rest: &mut std::str::Chars<'_>) -> Option<Weights> {
     let mut key = [0; 6];

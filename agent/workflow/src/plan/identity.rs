@@ -3,7 +3,7 @@
 //! A unique key is best. Any other columns do too, because the engine replaces all rows that have a changed value: it
 //! then takes those of an index, for the ranges, and adds more, so that few rows share a value.
 
-use vt_sql::{IgnoreCase, ddl::TableChange};
+use vt_sql::{IgnoreCase, LexOptions, ddl::TableChange};
 
 use super::key::{Encoding, Key};
 use super::table::{Index, Table, keeps_identity};
@@ -30,6 +30,22 @@ pub fn choose(
     unique.next().or_else(|| sides.by_values(nulled)).ok_or_else(|| {
         format!("it leaves no column of table {} unchanged by which a row can be found again; change some columns first and the others afterwards, or first add a column that stays", old.name)
     })
+}
+
+/// The key for a copy of a table that has no unique key. It has nullable columns only if there are no others.
+pub fn by_values(table: &Table) -> Option<Key> {
+    let change = TableChange::parse("ALTER TABLE t FORCE", &LexOptions::default())?;
+    let nullable = table.columns.iter().filter(|it| it.is_nullable);
+    let nullable = Vec::from_iter(nullable.map(|it| it.name.to_lower_name()));
+    let sides = Sides {
+        change: &change,
+        old: table,
+        new: table,
+    };
+    let [key, _] = sides
+        .by_values(&nullable)
+        .or_else(|| sides.by_values(&[]))?;
+    Some(key)
 }
 
 impl Sides<'_> {
@@ -113,8 +129,6 @@ impl Sides<'_> {
 
 #[cfg(test)]
 mod tests {
-    use vt_sql::LexOptions;
-
     use super::*;
     use crate::plan::table::tests::table;
 

@@ -117,7 +117,7 @@ impl Key {
 
     pub fn missing(table: &str) -> String {
         format!(
-            "table {table} has no primary or unique key whose columns are NOT NULL and indexed whole; add one"
+            "table {table} has no primary or unique key whose columns are NOT NULL and indexed whole; add one, or leave the table in the first shard"
         )
     }
 

@@ -8,6 +8,7 @@ use vt_planner::sharding::{ForeignKey, Keys};
 use vt_sql::{IgnoreCase, LexOptions};
 
 use super::flow::Flow;
+use super::identity;
 use super::key::Key;
 use super::layout::{Layout, Placement, facts};
 use super::table::Table;
@@ -21,7 +22,9 @@ pub struct Layouts {
 
 fn flow(table: &Table, mut from: Placement, to: Placement) -> Result<Flow, String> {
     let mut flow = Flow::unchanged(table);
-    let key = Key::all_unique(table).next();
+    let is_whole = |it: &Placement| it.tables.len() < 2 && it.sharding.is_none();
+    let by_values = || identity::by_values(table).filter(|_| is_whole(&from) && is_whole(&to));
+    let key = Key::all_unique(table).next().or_else(by_values);
     flow.source_key = key.ok_or_else(|| Key::missing(&table.name))?;
     flow.target_key = flow.source_key.clone();
     if from.sharding.is_none() {
@@ -81,6 +84,21 @@ impl Layouts {
             ..facts(table)
         };
         check_entry(&facts, None, self.new.entry(&table.name)).map(drop)
+    }
+
+    /// Fails if a foreign key can change the columns by which the copy finds a row, without an event in the binary log.
+    pub fn check_copy_key(table: &Table, key: &Key, ties: &Ties) -> Result<(), String> {
+        let nulling = ties.keys[0]
+            .iter()
+            .filter(|it| it.table == table.name && it.sets_null());
+        let mut nulled = nulling.flat_map(|it| &it.columns);
+        if nulled.any(|name| key.columns.iter().any(|it| it.name.eq_ignore_case(name))) {
+            return Err(format!(
+                "table {} has only nullable columns, and a foreign key with SET NULL; add a primary key",
+                table.name
+            ));
+        }
+        Ok(())
     }
 
     /// The statement that creates a view, function or trigger of the first old shard in `schema`. Fails if a sharded

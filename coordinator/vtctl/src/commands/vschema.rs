@@ -20,10 +20,10 @@ use crate::{
     views::keyspace::Vschema,
 };
 
-mod advice;
+pub mod advice;
 mod lookups;
 mod rules;
-mod tables;
+pub mod tables;
 
 const EXAMPLE: &str = r#"The file is a vschema of Vitess, as `vtctl vschema show -o json` prints it:
   {"sharded": true,
@@ -132,6 +132,7 @@ const BESIDES: &[&str] = &[
     "foreign_key_mode",
     "foreignKeyMode",
     "multi_tenant_spec",
+    "routines",
     "multiTenantSpec",
 ];
 

@@ -1,5 +1,6 @@
 //! `vtctl workflow`: shows and steers the workflows that `schema apply`, `keyspace shard`, `shard` and `tables move` start.
 
+mod rehearse;
 mod start;
 
 use std::time::{Duration, Instant};
@@ -76,6 +77,8 @@ pub enum Command {
     },
     /// Show a workflow's progress and what it waits for
     Show(Name),
+    /// Run recorded reads on both the old tables and the new shards; exit code 4 if one differs or is refused
+    Rehearse(rehearse::Arguments),
     /// Make applications use the new tables; writes wait for a moment
     Switch(Switch),
     /// Return to the old tables, with all writes made since the switch
@@ -109,6 +112,7 @@ pub async fn run(command: Command, global: &Global) -> anyhow::Result<()> {
         Command::Show(Name { name }) => {
             return output::print(global.output, &fetch(client, &name).await?, Workflow::text);
         }
+        Command::Rehearse(arguments) => return rehearse::run(arguments, client, global).await,
         Command::Switch(arguments) => switch(client, global, arguments, Action::Switch).await?,
         Command::Back(arguments) => switch(client, global, arguments, Action::Back).await?,
         Command::Diff(Name { name }) => {

@@ -78,7 +78,7 @@ fn with_findings(figures: String, report: &Report) -> String {
     Vec::from_iter(sections.into_iter().flatten()).join("\n\n")
 }
 
-fn statements(all: &[Statement]) -> Vec<String> {
+pub fn statements(all: &[Statement]) -> Vec<String> {
     let mut lines = Vec::new();
     for statement in all.iter().take(STATEMENTS_MAX) {
         let mut text = statement

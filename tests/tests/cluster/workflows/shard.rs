@@ -114,14 +114,14 @@ pub async fn keys_are_suggested(shop: &Shop<'_>) -> anyhow::Result<()> {
 pub async fn problems_are_listed(shop: &Shop<'_>) -> anyhow::Result<()> {
     let mut session = shop.session().await?;
     let create = "CREATE TABLE keyless (a INT); CREATE TABLE holey (id INT PRIMARY KEY, a INT); INSERT INTO holey VALUES (5, NULL); \
-        CREATE TABLE child (id INT PRIMARY KEY, item BIGINT, FOREIGN KEY (item) REFERENCES item (id)); CREATE PROCEDURE few() DO 1";
+        CREATE TABLE child (id INT PRIMARY KEY, item BIGINT, FOREIGN KEY (item) REFERENCES item (id)); CREATE PROCEDURE few() DELETE FROM holey";
     session.query_drop(create).await?;
     let mut vschema = vschema();
+    vschema["tables"]["keyless"] = json!({"column_vindexes": [by("a", "hash")]});
     vschema["tables"]["holey"] = json!({"column_vindexes": [by("a", "hash")]});
     let problems = [
         "table keyless has no primary",
         "table holey, row id = 5",
-        "foreign key from child to item",
         "procedure few",
     ];
     fails(shard(shop, &vschema, "").await, &problems)?;

@@ -27,10 +27,13 @@ pub struct QuestionLog<'a> {
     pub has_sequence: Cell<bool>,
     pub reads_clock: Cell<bool>,
     pub relies_on_locks: Cell<bool>,
+    pub last_row_id: Cell<Option<u64>>,
     /// Whether the write's own statements run with `foreign_key_checks` off.
     pub skips_key_checks: Cell<bool>,
     /// The value of `foreign_key_checks` in a hint of the statement before its rewrites.
     pub key_checks_hint: Cell<Option<bool>>,
+    /// Whether the write must be refused if its row meets another; see [`WriteStep::must_insert`].
+    pub must_insert: Cell<bool>,
     /// The checks of an INSERT's keys, which run before `last_steps`.
     pub key_steps: RefCell<Vec<WriteStep>>,
     /// Steps to append to the write's plan, whatever that plan is.
@@ -54,8 +57,10 @@ impl<'a> QuestionLog<'a> {
             has_sequence: Cell::default(),
             reads_clock: Cell::default(),
             relies_on_locks: Cell::default(),
+            last_row_id: Cell::default(),
             skips_key_checks: Cell::default(),
             key_checks_hint: Cell::default(),
+            must_insert: Cell::default(),
             key_steps: RefCell::default(),
             last_steps: RefCell::default(),
             rows_expected: Cell::default(),

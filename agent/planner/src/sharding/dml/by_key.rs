@@ -11,6 +11,7 @@ use vt_sql::{
 };
 use vt_vschema::vindex::{Destination, KeyspaceId};
 
+use super::column_values::reported_id;
 use super::enum_errors;
 use super::locks::Locks;
 use crate::sharding::context::Statement;
@@ -436,6 +437,30 @@ impl<'s, 'a> Change<'s, 'a> {
         condition(&self.identity, deciding, &rows)
     }
 
+    /// `only` has the computed values if the statement changes one row. Otherwise they are in the table `vt`.
+    fn assignments(&self, alias: &[u8], only: Option<&[Vec<u8>]>) -> Vec<Vec<u8>> {
+        let statement = self.statement;
+        let each = self
+            .assigned
+            .iter()
+            .enumerate()
+            .map(|(index, (column, value))| {
+                let place = self.asked.iter().position(|it| *it == index);
+                let mut text = match (place, only) {
+                    (Some(place), Some(values)) => values[place].clone(),
+                    (Some(place), None) => format!("`vt`.`vt_value{place}`").into_bytes(),
+                    (None, _) => statement.text(*value).to_vec(),
+                };
+                // The client's driver gets the id from the answer to the UPDATE, not from the query that computed it.
+                if place.is_some() && reported_id(statement, statement.tree.bare(*value)).is_some()
+                {
+                    text = [b"LAST_INSERT_ID(", &text[..], b")"].concat();
+                }
+                [alias, b".", &quoted(column), b" = ", &text].concat()
+            });
+        each.collect()
+    }
+
     fn text(&self, rows: &[&MatchedRow<'_>]) -> Vec<u8> {
         let statement = self.statement;
         let tree = statement.tree;
@@ -476,17 +501,7 @@ impl<'s, 'a> Change<'s, 'a> {
         } else {
             text(|it| matches!(it, NodeKind::With { .. }))
         };
-        let changes = self.assigned.iter().enumerate();
-        let changes = changes.map(|(index, (column, value))| {
-            let place = self.asked.iter().position(|it| *it == index);
-            let value = match (place, only) {
-                (Some(place), Some(values)) => values[place].clone(),
-                (Some(place), None) => format!("`vt`.`vt_value{place}`").into_bytes(),
-                (None, _) => statement.text(*value).to_vec(),
-            };
-            [&alias[..], b".", &quoted(column), b" = ", &value].concat()
-        });
-        let changes: Vec<_> = changes.collect();
+        let changes = self.assignments(&alias, only);
         let order = if self.asked.is_empty() && !is_joined {
             text(|it| it == NodeKind::OrderBy)
         } else {

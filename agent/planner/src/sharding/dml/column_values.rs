@@ -86,18 +86,20 @@ impl<'s, 'a> ColumnValues<'s, 'a> {
     }
 }
 
+/// The argument of `LAST_INSERT_ID(argument)`, if the expression is that.
+pub fn reported_id(statement: &Statement<'_>, value: NodeId) -> Option<NodeId> {
+    let tree = statement.tree;
+    let [name, argument] = Vec::from_iter(tree.children(value))[..] else {
+        return None;
+    };
+    let is_call = matches!(tree.kind(value), NodeKind::Call { .. });
+    (is_call && statement.text(name).eq_ignore_ascii_case(b"LAST_INSERT_ID")).then_some(argument)
+}
+
 /// Whether the expression is the column, or `LAST_INSERT_ID(column)`, which an upsert uses to report the existing id.
 pub fn keeps_value(statement: &Statement<'_>, column: &[u8], value: NodeId) -> bool {
     let tree = statement.tree;
-    let value = match tree.children(value).collect::<Vec<_>>()[..] {
-        [name, argument]
-            if matches!(tree.kind(value), NodeKind::Call { .. })
-                && statement.text(name).eq_ignore_ascii_case(b"LAST_INSERT_ID") =>
-        {
-            argument
-        }
-        _ => value,
-    };
+    let value = reported_id(statement, value).unwrap_or(value);
     let owner = statement.names.column(tree.bare(value)).map(|it| it.owner);
     matches!(owner, Some(Owner::Table(table)) if statement.names.table(table).changes)
         && statement

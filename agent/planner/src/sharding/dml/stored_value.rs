@@ -98,6 +98,17 @@ fn of_other_type(
         {
             Ok(b"0".to_vec())
         }
+        // Some drivers send every number as a DOUBLE.
+        ColumnKind::Integer { min, max } if !is_string => match text.parse::<f64>() {
+            Ok(number)
+                if number.fract() == 0.0
+                    && number.abs() < 2e15
+                    && (min..=max).contains(&(number as i128)) =>
+            {
+                Ok((number as i128).to_string().into_bytes())
+            }
+            _ => refuse(&column.name),
+        },
         ColumnKind::Decimal => Ok(cast),
         ColumnKind::Double if fits_double(column, &text) => Ok(value.to_vec()),
         ColumnKind::Double => converted_by_server(statement, column, value),

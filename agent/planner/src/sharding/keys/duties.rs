@@ -111,8 +111,10 @@ impl<'a> Duties<'a> {
         if !key_checks::are_on(table.statement) {
             return Ok(duties);
         }
-        duties.misses_parents = misses_parents(table, event)?;
-        let moves = *event != Event::Delete && event.touches(table.entry.sharding_columns());
+        let moves =
+            matches!(event, Event::Update(_)) && event.touches(table.entry.sharding_columns());
+        // A row that moves is inserted without checks, because one of its other parents may be changing just now.
+        duties.misses_parents = misses_parents(table, event)? || moves && !keys.foreign.is_empty();
         let mut referencing = Vec::new();
         for key in referenced(table, event)? {
             let is_routers = needs_router(table, key, event, &mut Visited::new())?;

@@ -207,6 +207,7 @@ fn check(new: &NewRows<'_, '_>, key: &UniqueKey) -> Result<UniqueCheck, Refusal>
         search: UniqueSearch::new(shards, &table.name, &key.name, columns),
         rows,
         queries,
+        is_upsert: table.statement.is_upsert(),
     })
 }
 
@@ -224,10 +225,11 @@ fn identity<'a>(
 }
 
 /// Whether a new row may meet a row of another shard in this key, be it a stored row or another new one.
+/// Values that the server computes are checked only after the write.
 pub fn may_be_elsewhere(new: &NewRows<'_, '_>, key: &UniqueKey) -> Result<bool, Refusal> {
     let check = match check(new, key) {
-        Ok(check) if check.queries.is_empty() => check,
-        Ok(_) | Err(Refusal::Construct(_)) => return Ok(true),
+        Ok(check) => check,
+        Err(Refusal::Construct(_)) => return Ok(true),
         Err(other) => return Err(other),
     };
     let (statement, columns) = (new.table.statement, &check.search.columns);

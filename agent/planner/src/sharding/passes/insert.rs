@@ -14,6 +14,7 @@ use crate::sharding::dml::{computed_values, keyspace_ids};
 use crate::sharding::plan::Route;
 use crate::sharding::refusal::{Refusal, construct};
 use crate::sharding::select::target::Target;
+use crate::sharding::sql::literal::Key;
 use crate::sharding::table::{RoutedTable, changed, shard_of};
 
 pub fn column_list(statement: &Statement<'_>) -> PassResult {
@@ -116,6 +117,22 @@ pub fn by_rows(insert: &Insert<'_, '_>, given: &mut InsertRows<'_>) -> PassResul
         } else {
             parts.push(insert.part(given, shard, None)?);
         }
+    }
+    let numbered = insert
+        .table
+        .columns(insert.statement)
+        .iter()
+        .find(|it| it.is_numbered);
+    if let Some((column, row)) = numbered.zip(given.rows.last())
+        && parts.len() > 1
+        && !insert.statement.is_upsert()
+        && let Key::Integer(id) = given.key(insert.statement, row, &column.name)
+    {
+        insert
+            .statement
+            .questions
+            .last_row_id
+            .set(id.try_into().ok());
     }
     let lookups = match given.duplicates {
         Duplicates::UpdatedInShard => Vec::new(),

@@ -1,7 +1,7 @@
 //! UPDATE and DELETE that touch keys which span shards. A locking query finds the rows, they are changed by key, and
 //! further steps then check the keys and run their cascades.
 
-use vt_sql::{IgnoreCase, syntax::NodeKind};
+use vt_sql::IgnoreCase;
 
 use super::lookup_writes;
 use super::pass::{PassOutcome::Unchanged, PassResult, nested_writes, planned};
@@ -86,7 +86,6 @@ fn first_error(
     steps: &[WriteStep],
     ignores: bool,
 ) -> Result<Option<Refusal>, Refusal> {
-    let is_update = !matches!(statement.kind(), NodeKind::Delete { .. });
     for step in steps.iter().filter(|_| ignores) {
         match &step.what {
             StepKind::Fail(error @ Refusal::NoParent(_)) => return Ok(Some(error.clone())),
@@ -101,9 +100,9 @@ fn first_error(
                     return Ok(Some(error));
                 }
             }
-            StepKind::Cascade(_) if is_update => {
+            StepKind::Cascade(_) => {
                 return construct(
-                    "UPDATE IGNORE of a key with a cascade that spans shards; remove IGNORE",
+                    "UPDATE IGNORE or DELETE IGNORE with a cascade that the router must run; remove IGNORE",
                 );
             }
             _ => {}

@@ -213,7 +213,7 @@ pub fn check(insert: &Insert<'_, '_>, given: &mut InsertRows<'_>) -> PassResult 
         }
         _ => {}
     }
-    let is_upsert = insert.ignores() || keyed.on_duplicate().is_some();
+    let is_upsert = insert.statement.is_upsert();
     for key in &keyed.duties.unique {
         steps.extend(unique::step(&new, key)?.map(|mut step| {
             step.inserts_one = is_upsert && insert.statement.catalog.repeats_upserts();

@@ -55,21 +55,33 @@ pub fn run(statement: &Statement<'_>, all: &[RoutedTable<'_>]) -> PassResult {
     check_values(&change, used, &stored, &moving)?;
     let table = qualified(used.keyspace.name, &used.name);
     let mut steps = Vec::new();
-    // The rows' children stay. If their key refers to a changed column, the pass `change_keys` has seen to them.
-    let delete = if moving.is_empty() || table::keys(statement, used)?.referencing.is_empty() {
-        "DELETE FROM ".to_owned()
+    // The pass `change_keys` has seen to the foreign keys of the changed columns. The others stay as they are.
+    let has_keys = !moving.is_empty() && {
+        let keys = table::keys(statement, used)?;
+        !keys.foreign.is_empty() || !keys.referencing.is_empty()
+    };
+    let hint = if has_keys {
+        format!("/*+ {HINT} */ ")
     } else {
-        format!("DELETE /*+ {HINT} */ FROM ")
+        String::new()
     };
     for rows in moving.chunks(ROWS_PER_STATEMENT) {
         let rows: Vec<&MatchedRow<'_>> = rows.iter().collect();
         let condition = change.condition(&rows);
-        let sql = [delete.as_bytes(), &table[..], b" WHERE ", &condition].concat();
+        let sql = [
+            b"DELETE ",
+            hint.as_bytes(),
+            b"FROM ",
+            &table[..],
+            b" WHERE ",
+            &condition,
+        ]
+        .concat();
         steps.push(WriteStep::new(StepKind::Statement(sql), true));
     }
     let insertions = moving
         .chunks(ROWS_PER_STATEMENT)
-        .map(|rows| uncounted(insertion(&change, &stored, &table, rows)));
+        .map(|rows| uncounted(insertion(&change, &stored, (&hint, &table), rows)));
     let mut updates = statement.allowance.collect(change.by_key(&staying)?)?;
     if lookup_writes::is_affected(statement, used)
         && BTreeSet::from_iter(&updates).len() > NESTED_UPDATES_MAX
@@ -150,7 +162,7 @@ fn check_values(
 fn insertion(
     change: &Change<'_, '_>,
     columns: &[&Column],
-    table: &[u8],
+    (hint, table): (&str, &[u8]),
     rows: &[MatchedRow<'_>],
 ) -> Vec<u8> {
     let names: Vec<_> = columns
@@ -172,7 +184,9 @@ fn insertion(
     });
     let rows: Vec<_> = rows.collect();
     [
-        b"INSERT INTO ",
+        b"INSERT ",
+        hint.as_bytes(),
+        b"INTO ",
         table,
         b" (",
         &names.join(&b", "[..]),

@@ -24,6 +24,8 @@ pub struct UniqueCheck {
     pub rows: Vec<(usize, KeyValues)>,
     /// For values that the server has computed: the queries that read them, each with the index of its shard.
     pub queries: Vec<(usize, Query)>,
+    /// Whether the write is a REPLACE, an INSERT IGNORE or an upsert, for which a duplicate is no error.
+    pub is_upsert: bool,
 }
 
 /// A write to the children of rows that a statement has deleted or changed.

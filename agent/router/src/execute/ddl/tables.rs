@@ -5,12 +5,12 @@ use std::rc::Rc;
 
 use tokio::time::sleep;
 use vt_interpreter::{Changes, Servers};
-use vt_planner::ddl::{self, Definition, KeyValue, TableFacts, UniqueCheck, Verb};
+use vt_planner::ddl::{self, Definition, KeyValue, TableFacts, Trial, UniqueCheck, Verb};
 use vt_planner::sharding::{
     Plan, Refusal, Route, Sequence, SequenceKind, Shard, StepKind, WriteStep,
 };
 use vt_sql::splice::{qualified, quoted};
-use vt_vschema::CompiledKeyspace;
+use vt_vschema::{CompiledKeyspace, CompiledTable};
 
 use super::keys::{KeyValidator, UNCHECKABLE};
 use super::{DdlRun, Defined, run_own_ddl, warning};
@@ -63,6 +63,16 @@ impl TableDdl {
             source,
         }
     }
+
+    /// The vschema entry of the statement's first table.
+    fn entry(&self) -> &CompiledTable {
+        let listed = self
+            .changes
+            .tables
+            .first()
+            .and_then(|it| self.vschema.table(it));
+        listed.unwrap_or(CompiledTable::unlisted())
+    }
 }
 
 pub(super) fn inner_step(sql: Vec<u8>) -> WriteStep {
@@ -96,12 +106,16 @@ impl<'a> DdlRun<'_, 'a> {
         } else {
             Box::pin(KeyValidator { run, vschema }.before(changes)).await?
         };
+        let order = self.order_of_shards(tables).await?;
+        if let [facts] = &all[..] {
+            Box::pin(self.check_rows(tables, facts, &order)).await?;
+        }
         self.change_vschema(&steps.before).await?;
         let skips_checks = keys.as_ref().is_some_and(|it| it.skips_checks);
         let Defined {
             answer,
             changes: done,
-        } = Box::pin(self.define_tables(tables, skips_checks)).await?;
+        } = Box::pin(self.define_tables(tables, order, skips_checks)).await?;
         self.executor.worker.catalog.forget(&self.ddl.keyspace);
         let rest = if done.is_some() {
             &steps.after
@@ -132,19 +146,17 @@ impl<'a> DdlRun<'_, 'a> {
         Ok((answer, Some(total)))
     }
 
-    /// Runs the DDL in the shards that have not run it yet.
-    async fn define_tables(
-        &mut self,
-        tables: &TableDdl,
-        skips_checks: bool,
-    ) -> Result<Defined, Failure> {
-        let (ddl, changes) = (self.ddl, &tables.changes);
+    /// The shards that have not run the DDL yet, in the order in which they run it.
+    async fn order_of_shards(&self, tables: &TableDdl) -> Result<Vec<usize>, Failure> {
+        let changes = &tables.changes;
         // The planner reads a table's columns from the first shard. So that shard adds columns last and drops them
-        // first, and after a partial failure all shards have the columns that the planner sees.
-        let mut order: Vec<usize> = (0..ddl.statements.len()).collect();
+        // first, and after a partial failure all shards have the columns that the planner sees. If it has all rows, it
+        // begins, because only there can a row make the statement fail.
+        let mut order: Vec<usize> = (0..self.ddl.statements.len()).collect();
         if changes.verb == Verb::AlterTable
             && !changes.removes_columns()
             && changes.renames.is_empty()
+            && !tables.entry().is_in_first_shard()
         {
             order.rotate_left(1);
         }
@@ -153,6 +165,44 @@ impl<'a> DdlRun<'_, 'a> {
                 .skip_finished_shards(changes, &mut order)
                 .await?;
         }
+        Ok(order)
+    }
+
+    /// Fails if a row would stop the ALTER in another shard than the one that begins.
+    async fn check_rows(
+        &mut self,
+        tables: &TableDdl,
+        facts: &TableFacts,
+        order: &[usize],
+    ) -> Result<(), Failure> {
+        let (changes, entry) = (&tables.changes, tables.entry());
+        // The copies of a reference table are equal.
+        let is_copied = self.ddl.copied.contains(&facts.name);
+        if changes.verb != Verb::AlterTable || changes.program.is_some() || is_copied {
+            return Ok(());
+        }
+        let sql = (
+            &self.ddl.statements[0].sql[..],
+            &self.executor.state.common.lex,
+        );
+        let Some(trial) = Trial::of(sql, changes, facts, entry) else {
+            return Ok(());
+        };
+        let filled = order
+            .iter()
+            .skip(1)
+            .filter(|it| facts.filled_shards.contains(it));
+        let shards = filled.filter_map(|it| tables.shards.get(*it));
+        self.try_alter(&trial, facts, shards).await
+    }
+
+    async fn define_tables(
+        &mut self,
+        tables: &TableDdl,
+        order: Vec<usize>,
+        skips_checks: bool,
+    ) -> Result<Defined, Failure> {
+        let (ddl, changes) = (self.ddl, &tables.changes);
         let define =
             async |executor: &mut Executor<'a>| DdlRun { executor, ddl }.define_in(order).await;
         if changes.verb != Verb::AlterTable {

@@ -11,6 +11,7 @@ use crate::error::{Error, Result};
 use crate::frame::session::Session;
 use crate::plan::{
     flow::Flow,
+    identity::UNINDEXED_ROWS_MAX,
     layout::{Extent, lookup_definition},
     places::Side,
     table::{Name, joined, list, quoted},
@@ -49,6 +50,15 @@ pub async fn problems(session: &mut Session, job: &Job, extent: Extent) -> Resul
             problems.push(problem);
             continue;
         }
+        if flow.source_key.indexed == 0
+            && !flow.source_key.is_unique
+            && session.size(name).await?.0 > UNINDEXED_ROWS_MAX
+        {
+            problems.push(format!("table {} is too large to be copied without an index on a NOT NULL column; add a primary key", table.name));
+        }
+        problems.extend(
+            crate::plan::shard::Layouts::check_copy_key(&table, &flow.source_key, &ties).err(),
+        );
         if extent == Extent::Keyspace {
             problems.extend(layouts.check_ties(&table, &ties).err());
             problems.extend(layouts.key_problems(&table, &ties));

@@ -48,6 +48,9 @@ pub struct Suggest {
     keyspace: KeyspaceArgument,
     #[command(flatten)]
     inputs: Inputs,
+    /// Also shard tables that are used by routines which the recording never calls. Calls of those are then refused
+    #[arg(long)]
+    disable_unused_routines: bool,
 }
 
 #[derive(Debug, clap::Args)]
@@ -74,7 +77,7 @@ fn read_bounded(path: &Path) -> anyhow::Result<String> {
     String::from_utf8(bytes).map_err(|_| anyhow::anyhow!("it is not a recording: it is not UTF-8"))
 }
 
-fn read_recording(path: &Path) -> Result<Recording, Failure> {
+pub fn read_recording(path: &Path) -> Result<Recording, Failure> {
     let recording = read_bounded(path)
         .map_err(|it| it.to_string())
         .and_then(|text| Recording::parse(&text));
@@ -121,16 +124,26 @@ impl Inputs {
 }
 
 pub async fn suggest(arguments: Suggest, global: &Global) -> anyhow::Result<()> {
-    let (schema, recording, cluster) = arguments
+    let (mut schema, recording, cluster) = arguments
         .inputs
         .read(&arguments.keyspace.name()?, global)
         .await?;
+    if arguments.disable_unused_routines {
+        schema.dispensable_routines = vt_advisor::unused_routines(&schema, &recording);
+    }
     let mut progress = Progress::quietly();
     let mut show =
         |done, all| progress.count(&format!("trying sharding key {} of {all}", done + 1));
     let found =
         vt_advisor::suggest(&schema, &recording, cluster, &mut show).map_err(anyhow::Error::msg)?;
     drop(progress);
+    for name in found
+        .iter()
+        .take(1)
+        .flat_map(|it| it.vschema.routines.keys())
+    {
+        output::note(&format!("warning: calls of routine {name} will be refused"));
+    }
     match (global.output, found.first()) {
         (Format::Table, Some(best)) => {
             output::note(&advice::suggestions(&found));
@@ -154,7 +167,10 @@ pub async fn check(arguments: Check, global: &Global) -> anyhow::Result<()> {
     let (schema, recording, cluster) = arguments.inputs.read(&keyspace, global).await?;
     let report = vt_advisor::check(&schema, &recording, vschema, cluster).map_err(refuse)?;
     output::print(global.output, &report, advice::report)?;
-    match (report.refused.len(), report.problems.len()) {
+    match (
+        report.refused.len(),
+        report.problems.len() + report.obstacles.len(),
+    ) {
         (0, 0) => Ok(()),
         (refused, problems) => {
             let message = format!(

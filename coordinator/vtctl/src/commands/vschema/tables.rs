@@ -23,7 +23,7 @@ const QUERY_TIMEOUT: Duration = Duration::from_secs(120);
 
 type Fields = Vec<Option<Vec<u8>>>;
 
-pub(super) struct TableReader {
+pub struct TableReader {
     session: Conn,
 }
 

@@ -1,0 +1,167 @@
+"""Schema changes, routed procedures and the rehearsal, in keyspaces on two replica sets."""
+
+import itertools
+import json
+from concurrent.futures import ThreadPoolExecutor
+
+from ..cluster import SECOND, USER
+from ..expect import contains, equal, fails, same_rows
+from ..stage import Stage, scenario, vschema_of
+from .keys_over_shards import Pair, numbers
+from .splits import start
+
+
+@scenario(306)
+def an_alter_that_a_row_breaks_changes_no_shard(stage: Stage) -> None:
+    columns = "(id INT PRIMARY KEY, owner INT NOT NULL, n INT, word VARCHAR(9), FULLTEXT (word))"
+    pair = Pair(stage, vschema_of(spread=("owner", "hash")), f"CREATE TABLE spread {columns}", f"CREATE TABLE home {columns}")
+    for table in ("spread", "home"):
+        pair.same(f"INSERT INTO {table} SELECT i, i, 1, 'a' FROM {numbers(8)}")
+        # The shards of these owners are the first, and one on the second replica set.
+        for owner in (1, 4):
+            pair.same(f"INSERT INTO {table} VALUES (20, {owner}, NULL, 'long'), (21, {owner}, 1, '\N{SNOWMAN}')")
+            for sql, error in (
+                ("ALTER TABLE {} MODIFY n INT NOT NULL, ADD more INT", "1138"),
+                ("ALTER TABLE {} DROP n, MODIFY word VARCHAR(2)", "1265"),
+                ("ALTER TABLE {} ADD CONSTRAINT few_{} CHECK (id < 20)", "3819"),
+                ("ALTER TABLE {} CONVERT TO CHARACTER SET ascii", "1366"),
+                ("CREATE UNIQUE INDEX one ON {} (owner, n)", f"'{table}.one'"),
+            ):
+                with fails(error):
+                    pair.session.run(sql.format(table, table))
+                for shard in ("-40", "40-80", "80-c0", "c0-"):
+                    found = stage.application(f"{pair.name}:{shard}").rows(f"SHOW CREATE TABLE {table}")
+                    equal(found, pair.plain.rows(f"SHOW CREATE TABLE {table}"), f"shard {shard} after {sql}")
+            pair.same(f"DELETE FROM {table} WHERE id >= 20")
+        pair.same(f"ALTER TABLE {table} MODIFY n TINYINT NOT NULL", f"SHOW CREATE TABLE {table}")
+
+
+@scenario(307)
+def a_migration_converts_the_columns_of_vindexes_to_utf8mb4(stage: Stage) -> None:
+    vschema = vschema_of(visit=("token", "unicode_loose_xxhash"), member=("id", "hash"))
+    pair = Pair(
+        stage,
+        vschema,
+        "CREATE TABLE visit (token VARCHAR(9) PRIMARY KEY) CHARSET utf8mb3",
+        "CREATE TABLE member (id INT PRIMARY KEY, nick VARCHAR(9) BINARY NOT NULL UNIQUE) CHARSET utf8mb3",
+    )
+    pair.session.run("ALTER VSCHEMA ON member ADD VINDEX by_nick(nick) USING consistent_lookup_unique")
+    pair.same(f"INSERT INTO visit SELECT CONCAT('é', i) FROM {numbers(9)}", f"INSERT INTO member SELECT i, CONCAT('é', i) FROM {numbers(9)}")
+    for change in ("CONVERT TO CHARACTER SET utf8mb4 COLLATE utf8mb4_unicode_ci", "MODIFY {} VARCHAR(20) BINARY NOT NULL"):
+        for table, column in (("visit", "token"), ("member", "nick")):
+            pair.same(f"ALTER TABLE {table} {change.format(column)}")
+            pair.same(*(f"SELECT * FROM {table} WHERE {column} = '{it}{number}'" for it in "éE" for number in range(1, 10)))
+        pair.same(*(f"INSERT INTO member VALUES ({20 + it}, 'E{it}')" for it in range(1, 5)))
+
+
+@scenario(310)
+def a_migration_turns_an_integer_sharding_column_into_text(stage: Stage) -> None:
+    pair = Pair(stage, vschema_of(note=("subject", "hash")), "CREATE TABLE note (id INT PRIMARY KEY, subject INT NOT NULL)")
+    pair.same(f"INSERT INTO note SELECT i, i - 3 FROM {numbers(9)}", "ALTER TABLE note MODIFY subject VARCHAR(40) NOT NULL")
+    pair.same("INSERT INTO note VALUES (10, 'Ann'), (11, '04'), (12, ''), (13, 4)", "UPDATE note SET subject = 'b' WHERE id = 5")
+    for value in ("4", "'4'", "'\N{FULLWIDTH DIGIT FOUR}'", "'04'", "'-2'", "'-1'", "'ann'", "''", "'B'"):
+        pair.same(f"SELECT * FROM note WHERE subject = {value}")
+    start(stage, "shard", "split", f"{pair.name}/-40").do("switch")
+    pair.same(*(f"SELECT * FROM note WHERE subject = '{it}'" for it in pair.plain.column("SELECT subject FROM note")))
+
+
+@scenario(312)
+def an_empty_table_may_lose_its_sharding_column(stage: Stage) -> None:
+    pair = Pair(stage, vschema_of(hit=("query", "hash")), "CREATE TABLE hit (id INT PRIMARY KEY, query INT)", "INSERT INTO hit VALUES (1, 4)")
+    with fails("1235", "cannot be dropped"):
+        pair.session.run("ALTER TABLE hit DROP query")
+    pair.same("DELETE FROM hit", "ALTER TABLE hit DROP query")
+    contains(pair.session.rows("SHOW WARNINGS"), "first shard")
+    pair.same("INSERT INTO hit VALUES (1), (4)", "TABLE hit")
+
+
+@scenario(311)
+def a_table_without_a_key_stays_in_the_first_shard_through_all_workflows(stage: Stage) -> None:
+    name, twin = stage.keyspace(), stage.keyspace()
+    sessions, tables = [stage.application(it) for it in (name, twin)], ("link", "heap")
+
+    def write_and_compare() -> None:
+        for session, table in itertools.product(sessions, tables):
+            session.run(f"INSERT INTO {table} SELECT i % 3, 1, NULLIF(i % 2, 0) FROM {numbers(12)}", f"DELETE FROM {table} WHERE a = 1 AND c = 1 LIMIT 1")
+            session.run(f"UPDATE {table} SET b = b + 1 WHERE a = 2")
+        for table in tables:
+            same_rows(*(it.rows(f"TABLE {table}") for it in sessions), table)
+
+    for session in sessions:
+        session.run("CREATE TABLE link (a INT NOT NULL, b INT NOT NULL, c INT, KEY (a))", "CREATE TABLE heap (a INT NOT NULL, b INT, c INT)")
+    write_and_compare()
+    with fails("link has no primary"):
+        stage.shard(name, vschema_of(link=("a", "hash")))
+    for begin in (
+        lambda: stage.shard(name, vschema_of()),
+        lambda: start(stage, "shard", "split", f"{name}/-40", f"{name}/c0-"),
+        lambda: stage.move(f"{name}/-20", SECOND),
+    ):
+        workflow = begin()
+        workflow.wait("ready")
+        for command in ("switch", "back", "switch", "complete"):
+            write_and_compare()
+            workflow.do(command)
+
+
+@scenario(308)
+def a_procedure_is_routed_by_its_argument_or_disabled(stage: Stage) -> None:
+    vschema = vschema_of(account=("id", "hash"), entry=("account", "hash"))
+    routed = {"table": "account", "argument": 2}
+    vschema["routines"] = {"book": routed, "hand_over": routed, "total": {"disabled": True}}
+    pair = Pair(
+        stage,
+        vschema,
+        "CREATE TABLE account (id INT PRIMARY KEY, balance INT)",
+        "CREATE TABLE entry (account INT, n INT, PRIMARY KEY (account, n), FOREIGN KEY (account) REFERENCES account (id))",
+        f"INSERT INTO account SELECT i, 0 FROM {numbers(8)}",
+        "CREATE PROCEDURE book(amount INT, owner INT) BEGIN INSERT INTO entry VALUES (owner, amount); "
+        "UPDATE account SET balance = balance + amount WHERE id = owner; SELECT balance FROM account WHERE id = owner; END",
+        "CREATE PROCEDURE hand_over(other INT, owner INT) UPDATE entry SET account = other WHERE account = owner",
+        "CREATE FUNCTION total() RETURNS INT READS SQL DATA RETURN (SELECT SUM(balance) FROM account)",
+    )
+    pair.same(*(f"CALL book({it}, {it})" for it in range(1, 10)), "CALL Book(20, '4')")
+    for end in ("ROLLBACK", "COMMIT"):
+        pair.same("BEGIN", "CALL book(30, 1)", "CALL book(30, 4)", "UPDATE account SET balance = balance + 1", end, "TABLE account", "TABLE entry")
+    for sql, words in (("CALL book(1, 2 + 2)", "argument 2"), ("CALL hand_over(1, 4)", "entry.account"), ("SELECT total()", "disabled")):
+        with fails("1235", words):
+            pair.session.run(sql)
+
+
+@scenario(309)
+def a_rehearsal_lists_the_reads_that_differ_or_are_refused(stage: Stage) -> None:
+    cluster, name = stage.cluster, stage.keyspace()
+    session, load, secret = stage.application(name), cluster.folder / f"{name}.load", {"VT_PASSWORD": stage.cluster.password}
+    session.run(
+        "CREATE TABLE post (id INT PRIMARY KEY, author VARCHAR(9), body TEXT, FULLTEXT (body))",
+        f"INSERT INTO post SELECT i, CONCAT('a', i % 5), 'some words' FROM {numbers(40)}",
+    )
+    reads = (
+        "SELECT * FROM post WHERE id = 3 AND author = 'a3'",
+        "SELECT COUNT(*) FROM post WHERE author IN ('a1', 'a2')",
+        "SELECT id FROM post LIMIT 5",
+        "SELECT id FROM post WHERE MATCH (body) AGAINST ('words')",
+    )
+    with ThreadPoolExecutor() as pool:
+        recording = pool.submit(cluster.vtctl, "queries", "record", name, f"--user={USER}", "--for=2s", str(load), variables=secret)
+        while not recording.done():
+            session.run(*reads)
+        recording.result()
+    with fails("no new shards"):
+        stage.application(f"{name}@rehearsal").run("TABLE post")
+    workflow = stage.shard(name, vschema_of(post=("id", "hash")))
+    for is_split in (False, True):
+        workflow.wait("ready")
+        done = cluster.run_vtctl("workflow", "rehearse", workflow.name, f"--load={load}", f"--user={USER}", variables=secret)
+        report, early = json.loads(done.stdout), stage.application(f"{name}@rehearsal")
+        equal(early.value("SELECT COUNT(*) FROM post"), 40, "the rows in the new shards")
+        with fails("1235", "rehearsal"):
+            early.run("DELETE FROM post")
+        if not is_split:
+            equal((done.returncode, report["equal"] + len(report["slower"]), report["empty"]), (4, 2, 0), f"the rehearsal {report}")
+            contains(report["differing"], "LIMIT")
+            contains(report["refused"], "AGAINST")
+            workflow.switch_and_complete()
+            workflow = start(stage, "shard", "split", f"{name}/-40")
+        else:
+            equal((report["equal"] + len(report["slower"]) >= 2, report["refused"]), (True, []), f"the rehearsal {report}")
