@@ -1,0 +1,1 @@
+"""A small site on Wagtail. It runs on both pinned releases."""
