@@ -183,10 +183,6 @@ fn report(sharded: &Sharded<'_>, workload: &Workload) -> Report {
 
 fn obstacles(sharded: &Sharded<'_>) -> Vec<String> {
     let schema = sharded.tables.schema;
-    let objects = schema
-        .events
-        .iter()
-        .map(|it| format!("event {it} cannot be copied to the shards; drop it first"));
     let is_whole = |table: &crate::Table| {
         let entry = sharded.vschema.table(table.name.as_bytes());
         entry.is_none_or(|it| it.pinned.is_some())
@@ -197,7 +193,7 @@ fn obstacles(sharded: &Sharded<'_>) -> Vec<String> {
             it.name
         )
     });
-    objects.chain(keyless).collect()
+    keyless.collect()
 }
 
 fn list(

@@ -10,9 +10,8 @@ use vt_sql::IgnoreCase;
 pub struct Schema {
     pub keyspace: String,
     pub tables: Vec<Table>,
-    /// The views, triggers and routines, and the foreign keys of all tables.
+    /// The views, triggers, routines and events, and the foreign keys of all tables.
     pub programs: Programs,
-    pub events: Vec<String>,
     /// The routines that a suggestion may disable, so that the tables that they use can be sharded.
     pub dispensable_routines: Vec<String>,
 }

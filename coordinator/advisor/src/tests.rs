@@ -166,7 +166,6 @@ fn a_suggestion_keeps_the_rows_of_a_foreign_key_in_one_shard() {
 #[test]
 fn a_check_reports_refused_statements_and_programs_that_would_miss_rows() {
     let mut schema = shop();
-    schema.events.push("nightly".to_owned());
     schema.programs.put(vt_planner::ddl::Program {
         kind: "procedure".to_owned(),
         name: "refund".to_owned(),
@@ -194,10 +193,7 @@ fn a_check_reports_refused_statements_and_programs_that_would_miss_rows() {
         ]
     );
     assert_eq!(texts(&report.not_planned), ["SELECT*FROM blog.posts"]);
-    assert!(
-        report.obstacles[0].contains("nightly")
-            && report.obstacles[1].contains("audit has no primary key")
-    );
+    assert!(report.obstacles[0].contains("audit has no primary key"));
     assert!(
         matches!(&report.problems[..], [only] if only.contains("procedure refund writes to table orders"))
     );

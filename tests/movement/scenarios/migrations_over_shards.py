@@ -5,7 +5,7 @@ import json
 from concurrent.futures import ThreadPoolExecutor
 
 from ..cluster import SECOND, USER
-from ..expect import contains, equal, fails, same_rows
+from ..expect import contains, equal, fails, same_rows, until
 from ..stage import Stage, scenario, vschema_of
 from .keys_over_shards import Pair, numbers
 from .splits import start
@@ -165,3 +165,56 @@ def a_rehearsal_lists_the_reads_that_differ_or_are_refused(stage: Stage) -> None
             workflow = start(stage, "shard", "split", f"{name}/-40")
         else:
             equal((report["equal"] + len(report["slower"]) >= 2, report["refused"]), (True, []), f"the rehearsal {report}")
+
+
+@scenario(313)
+def events_run_once_in_the_first_shard_through_a_sharding_and_a_split(stage: Stage) -> None:
+    name, admin = stage.keyspace(), stage.admin()
+    stage.application(name).run(
+        "CREATE TABLE spread (id INT PRIMARY KEY)",
+        "CREATE TABLE tick (id INT AUTO_INCREMENT PRIMARY KEY, word VARCHAR(9))",
+        "SET time_zone = '+05:30', sql_mode = 'PIPES_AS_CONCAT', NAMES latin1",
+        f"CREATE EVENT beat ON SCHEDULE EVERY 1 SECOND DO BEGIN DO 1; INSERT INTO {name}.tick (word) VALUES ('a' || 'b'); END",
+        "CREATE EVENT idle ON SCHEDULE EVERY 1 DAY DISABLE COMMENT 'off' DO DELETE FROM spread",
+    )
+    vschema = vschema_of(spread=("id", "hash"))
+    with fails("event idle writes to table spread"):
+        stage.shard(name, vschema)
+    stage.application(name).run("ALTER EVENT idle DO DELETE FROM tick")
+    listing = (
+        "SELECT event_name, definer, time_zone, sql_mode, starts, status, event_comment, character_set_client "
+        "FROM information_schema.events WHERE event_schema = DATABASE()"
+    )
+    before = stage.application(name).rows(listing)
+
+    def check(schema: str) -> None:
+        homes = f"SELECT event_schema FROM information_schema.events WHERE SUBSTRING_INDEX(event_schema, '$', 1) = '{name}'"
+        until(f"the events are in {schema}", lambda: admin.column(homes) == [schema] * 2)
+        session = stage.application(name)
+        same_rows(session.rows(listing), before, "the events")
+        ticks = session.value("SELECT COUNT(*) FROM tick")
+        until(f"the event runs in {schema}", lambda: session.value("SELECT COUNT(*) FROM tick WHERE word = 'ab'") > ticks)
+
+    workflow = stage.shard(name, vschema)
+    for command, schema in (("switch", f"{name}$_40"), ("back", name), ("switch", f"{name}$_40")):
+        workflow.do(command)
+        check(schema)
+    workflow.finish("complete")
+    split = stage.cluster.vtctl("shard", "split", f"{name}/-40", "--postpone", "--no-wait")
+    for command in ("switch", "complete"):
+        stage.cluster.vtctl("workflow", command, str(split["id"]))
+    check(f"{name}$_20")
+
+    session = stage.application(name)
+    for sql in (
+        "CREATE EVENT late ON SCHEDULE EVERY 1 DAY DO DELETE FROM spread",
+        "ALTER EVENT idle DO DELETE FROM spread",
+        "ALTER VSCHEMA ON tick ADD VINDEX hash(id)",
+    ):
+        with fails("would see only one shard"):
+            session.run(sql)
+    session.run("DROP EVENT idle", "CREATE EVENT late ON SCHEDULE EVERY 1 DAY DO DELETE FROM tick", "ALTER EVENT late RENAME TO later")
+    check_sql = f"SELECT event_schema FROM information_schema.events WHERE event_name = 'later' AND INSTR(event_schema, '{name}$')"
+    equal(admin.column(check_sql), [f"{name}$_20"], "the schemas with the new event")
+    equal([it[:2] for it in session.rows("SHOW EVENTS")], [(name, "beat"), (name, "later")], "SHOW EVENTS")
+    session.run("DROP EVENT beat", "DROP EVENT later")

@@ -16,6 +16,8 @@ from ..stage import Stage, scenario
 
 STATEMENTS = int(os.environ.get("KEY_STATEMENTS", "3000"))
 STATEMENTS_PER_GRAPH = 500
+# One graph alone mostly waits for answers.
+GRAPHS_AT_ONCE, GRAPHS_PER_REPORT = 3, 12
 # Each statement's outcome is compared, but all rows only after so many. 1 finds the statement that has caused a difference.
 COMPARE_EVERY = int(os.environ.get("KEY_COMPARE_EVERY", "10"))
 # If a statement breaks several keys, which error comes first depends on MySQL's order of indexes.
@@ -56,8 +58,9 @@ def compare(graph: Graph, session: Session, plain: Session, subject: str) -> Non
     same_rows(session.rows(sql), plain.rows(sql), subject)
 
 
-def play_graph(stage: Stage, seed: int, counts: Counter[str]) -> None:
-    graph = Graph(seed)
+def play_graph(stage: Stage, seed: int) -> Counter[str]:
+    """Returns how many statements had each outcome."""
+    graph, counts = Graph(seed), Counter[str]()
     (name, sessions), twin = create(stage, graph), stage.keyspace()
     plain, session, is_open = stage.application(twin), sessions[0], False
     plain.run(*graph.definitions())
@@ -91,6 +94,7 @@ def play_graph(stage: Stage, seed: int, counts: Counter[str]) -> None:
     check_keys(graph, sessions[1], seed)
     for keyspace in (name, twin):
         stage.cluster.vtctl("keyspace", "delete", keyspace, "--force", "--purge")
+    return counts
 
 
 def check_keys(graph: Graph, session: Session, seed: int) -> None:
@@ -108,10 +112,16 @@ def check_keys(graph: Graph, session: Session, seed: int) -> None:
 
 @scenario(292, own_cluster=(2, 2))
 def random_keys_over_shards_act_as_on_one_server(stage: Stage) -> None:
-    counts: Counter[str] = Counter()
-    for seed in seeds():
+    def play(seed: int) -> Counter[str]:
         with Stage(stage.cluster) as own:
-            play_graph(own, seed, counts)
+            return play_graph(own, seed)
+
+    counts: Counter[str] = Counter()
+    with ThreadPoolExecutor(GRAPHS_AT_ONCE) as pool:
+        for done, its_counts in enumerate(pool.map(play, seeds()), 1):
+            counts += its_counts
+            if done % GRAPHS_PER_REPORT == 0:
+                print(f"    {done * STATEMENTS_PER_GRAPH} statements agree", flush=True)
     print("".join(f"    {count} {what}\n" for what, count in counts.most_common()), end="", flush=True)
     expect(counts["changed"] and counts["broken key"], "statements must both succeed and fail")
     stage.cluster.heal()

@@ -120,6 +120,11 @@ impl<'a> Definition<'a> {
         edits
     }
 
+    /// Whether only the first shard runs the statement. Each shard with a copy of an event would run it.
+    pub fn is_for_first_shard(&self) -> bool {
+        self.ddl.object == ObjectKind::Event
+    }
+
     /// The MySQL error codes which mean that a shard has already run this statement.
     pub fn done(&self) -> &[u16] {
         &self.done
@@ -157,11 +162,10 @@ fn refused(statement: &Statement, ddl: &DdlStatement<'_>) -> Option<&'static str
              on any server; put the function's expression into your statements",
             )
         }
-        (Kind::Ddl, K::Function | K::Procedure) => None,
-        (Kind::Ddl, _) => Some(
-            "events, which every shard would run; send their statements from a scheduler such as cron",
-        ),
-        _ => Some("a statement that is not DDL for a table, view, index, trigger or routine"),
+        (Kind::Ddl, K::Function | K::Procedure | K::Event) => None,
+        _ => {
+            Some("a statement that is not DDL for a table, view, index, trigger, routine or event")
+        }
     }
 }
 

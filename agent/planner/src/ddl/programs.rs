@@ -1,4 +1,4 @@
-//! Decides whether the triggers, routines and views of a keyspace give right results under a vschema.
+//! Decides whether the triggers, routines, events and views of a keyspace give right results under a vschema.
 //!
 //! They run inside one server, without the router. So they may use only tables that are whole in the first shard, and
 //! then run there. They may also read reference tables. The vschema can route a procedure to other shards: see `routed`.
@@ -17,7 +17,7 @@ use crate::sharding::ForeignKey;
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Program {
-    /// `trigger`, `procedure`, `function` or `view`; or `statement`, for a client's statement that calls a routine.
+    /// `trigger`, `procedure`, `function`, `event` or `view`; or `statement`, for a client's statement that calls a routine.
     pub kind: String,
     pub name: String,
     /// The table of a trigger.
@@ -50,13 +50,15 @@ impl Program {
             (Operation::Create, ObjectKind::Procedure) => "procedure",
             (Operation::Create, ObjectKind::Function) => "function",
             (Operation::Create | Operation::Alter, ObjectKind::View) => "view",
+            (Operation::Create | Operation::Alter, ObjectKind::Event) => "event",
             _ => return None,
         };
         let (name, sql) = (&ddl.names.first()?.name, ddl.words().sql);
-        let start = ddl
-            .trigger
-            .as_ref()
-            .map_or(name.span.end, |it| it.body.start);
+        let start = match &ddl.trigger {
+            Some(trigger) => trigger.body.start,
+            None if kind == "event" => ddl.event_body()?.start,
+            None => name.span.end,
+        };
         Some(Program {
             kind: kind.to_owned(),
             name: name.text(),
@@ -88,7 +90,7 @@ impl Program {
 }
 
 impl Programs {
-    /// The query for all programs of a schema.
+    /// The query for all programs of a schema. Only the first shard has the events.
     pub fn query(schema: &str) -> String {
         let schema = hex(schema.as_bytes());
         let select = |items: [&str; 4], from: &str, owner: &str| {
@@ -118,6 +120,11 @@ impl Programs {
                 ["'view'", "table_name", "NULL", "view_definition"],
                 "views",
                 "table",
+            ),
+            select(
+                ["'event'", "event_name", "NULL", "event_definition"],
+                "events",
+                "event",
             ),
         ]
         .join(" UNION ALL ")
@@ -155,7 +162,7 @@ impl Programs {
                     |all: &BTreeSet<Vec<u8>>| all.iter().any(|it| it.eq_ignore_case(&other.name));
                 let (is_used, is_written) = match other.kind.as_str() {
                     "view" => (has(&uses.tables), is_written || has(&uses.written)),
-                    "trigger" => (false, false),
+                    "trigger" | "event" => (false, false),
                     _ => (uses.routines.contains(&other.name.to_lower_name()), false),
                 };
                 let is_of_function = is_of_function || other.kind == "function";
@@ -392,6 +399,8 @@ mod tests {
             ("trigger g spread", "SET NEW.a = (SELECT 1 FROM land)", ""),
             ("view v", "select 1 from spread", ""),
             ("procedure p", "CALL Inner_one()", "reads table spread"),
+            ("event e", "DELETE FROM home", ""),
+            ("event e", "CALL inner_one()", "event e reads table spread"),
             ("procedure p", "DELETE FROM land", "writes to table land"),
             ("procedure p", "DELETE FROM mall", "foreign key spread_shop"),
             (

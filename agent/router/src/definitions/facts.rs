@@ -21,7 +21,7 @@ pub struct Inspector<'a> {
     pub(super) account: OwnAccount<'a>,
     catalog: StatementCatalog,
     /// The first shard, which is asked for the metadata that all shards share.
-    first: Shard,
+    pub(super) first: Shard,
 }
 
 fn literal(name: &[u8]) -> String {

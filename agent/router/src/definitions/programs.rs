@@ -1,7 +1,7 @@
-//! Reads the triggers, routines and views of a keyspace, and refuses changes after which one would give wrong results.
+//! Reads the triggers, routines, events and views of a keyspace, and refuses changes after which one would give wrong results.
 
 use vt_planner::ddl::{Changes, Program, Programs};
-use vt_planner::sharding::Keys;
+use vt_planner::sharding::{Keys, Shard};
 use vt_vschema::CompiledKeyspace;
 
 use super::{Inspector, refusal};
@@ -14,9 +14,13 @@ fn refuse_new(before: &[String], after: Vec<String>) -> Result<(), Failure> {
 }
 
 impl Inspector<'_> {
+    /// The programs that a statement can use. Events may be missing.
+    pub async fn programs(&self) -> Result<Programs, Failure> {
+        self.programs_at(self.any_shard(), false).await
+    }
+
     /// `adds_one`: the caller will add a program, which needs the foreign keys even if there is no other.
-    pub async fn programs(&self, adds_one: bool) -> Result<Programs, Failure> {
-        let shard = self.any_shard();
+    async fn programs_at(&self, shard: &Shard, adds_one: bool) -> Result<Programs, Failure> {
         let rows = self
             .catalog_at(shard, Programs::query(&shard.schema))
             .await?;
@@ -42,7 +46,9 @@ impl Inspector<'_> {
         if changes.program.is_none() && keys.is_empty() && changes.renames.is_empty() {
             return Ok(());
         }
-        let mut programs = self.programs(changes.program.is_some()).await?;
+        let mut programs = self
+            .programs_at(&self.first, changes.program.is_some())
+            .await?;
         let (mut before, mut renamed) = (programs.problems(vschema), vschema.clone());
         programs.foreign_keys.extend(keys);
         if let Some(program) = &changes.program {
@@ -68,7 +74,7 @@ impl Inspector<'_> {
         before: &CompiledKeyspace,
         after: &CompiledKeyspace,
     ) -> Result<(), Failure> {
-        let programs = self.programs(false).await?;
+        let programs = self.programs_at(&self.first, false).await?;
         refuse_new(&programs.problems(before), programs.problems(after))
     }
 }

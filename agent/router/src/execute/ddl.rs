@@ -156,7 +156,8 @@ impl DdlPlanner<'_> {
             return Err(RouterError::construct(what));
         }
         let is_temporary = self.is_of_temporary_tables(&home, &definition)?;
-        let shards = &home.shards[..if is_temporary { 1 } else { home.shards.len() }];
+        let is_single = is_temporary || definition.is_for_first_shard();
+        let shards = &home.shards[..if is_single { 1 } else { home.shards.len() }];
         if shards.iter().any(|it| it.set != shards[0].set)
             && (traits.contains(Traits::READS_USER_VARIABLE)
                 || has_variable_in_trigger(sql, &self.state.common.lex))

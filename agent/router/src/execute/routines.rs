@@ -196,7 +196,7 @@ impl Executor<'_> {
             return Ok(Rc::clone(known));
         }
         let inspector = Inspector::new(self.own_account(), keyspace)?;
-        let programs = inspector.programs(false).await?;
+        let programs = inspector.programs().await?;
         Ok(Rc::clone(known.get_or_init(|| Rc::new(sorted(programs)))))
     }
 }

@@ -227,6 +227,17 @@ impl<'a> DdlStatement<'a> {
         }
     }
 
+    /// What follows DO in CREATE or ALTER EVENT.
+    pub fn event_body(&self) -> Option<Span> {
+        let rest = self.body();
+        // DO is not reserved, so it may be the new name after RENAME TO.
+        let is_name = |at: usize| at > 0 && (rest.is(at - 1, "TO") || rest.symbol(at - 1) == b'.');
+        let at = rest
+            .positions()
+            .find(|at| rest.is(*at, "DO") && !is_name(*at))?;
+        (self.object == ObjectKind::Event).then(|| rest.rest(at + 1).span())
+    }
+
     pub fn actions(&self) -> impl Iterator<Item = &Action> {
         self.clauses.iter().map(|it| &it.action)
     }

@@ -1,5 +1,8 @@
-//! Reads the views and stored routines of a schema, and creates them in another.
+//! Reads the views, stored routines and events of a schema, and brings them into another.
 
+use std::time::Duration;
+
+use tokio::time::sleep;
 use vt_proto::workflow::Mark;
 
 use super::session::{Session, text};
@@ -12,6 +15,8 @@ use crate::plan::{
 
 /// The errors of a view whose tables, views or functions do not exist yet.
 const NEEDS_OTHER: [u16; 3] = [1146, 1305, 1356];
+/// After a failover, the agent gives each event its status back within this time.
+const STATUS_WAIT: Duration = Duration::from_secs(2);
 
 /// The query for the views and routines of these schemas: kind, name and definer.
 fn programs_query(schemas: &str) -> String {
@@ -52,7 +57,39 @@ impl Session {
 
     /// The routines and views of a schema. Their statements name the schema only where their authors did.
     pub async fn programs(&mut self, schema: &str) -> Result<Vec<Program>> {
-        let mut found = self.texts::<3>(&programs_query(&literal(schema))).await?;
+        self.definitions(schema, &programs_query(&literal(schema)))
+            .await
+    }
+
+    pub async fn events(&mut self, schema: &str) -> Result<Vec<Program>> {
+        let sql = format!(
+            "SELECT 'event', event_name, definer FROM information_schema.events WHERE event_schema = {}",
+            literal(schema)
+        );
+        self.definitions(schema, &sql).await
+    }
+
+    /// Moves all events of the first schema into the second.
+    pub async fn move_events(&mut self, id: u64, schemas: [&str; 2]) -> Result<()> {
+        // The status is recorded under the event's name. Moved before it is back, a disabled event would be enabled.
+        let sql = format!(
+            "SELECT COUNT(*) FROM information_schema.events WHERE event_schema = {} AND status NOT IN ('ENABLED', 'DISABLED')",
+            literal(schemas[0])
+        );
+        if self.number(&sql).await? > 0 {
+            sleep(STATUS_WAIT).await;
+        }
+        for event in self.events(schemas[0]).await? {
+            self.allow_any_definer().await?;
+            self.create_with(&event.move_event(schemas, &Mark::Internal.comment(id)))
+                .await?;
+        }
+        self.run("COMMIT").await.map(drop)
+    }
+
+    /// `list` is a query for the kind, name and definer of each.
+    async fn definitions(&mut self, schema: &str, list: &str) -> Result<Vec<Program>> {
+        let mut found = self.texts::<3>(list).await?;
         found.sort();
         if found.is_empty() {
             return Ok(Vec::new());
@@ -65,6 +102,9 @@ impl Session {
             if kind == "view" {
                 // A view has no sql_mode of its own.
                 row.insert(1, None);
+            } else if kind == "event" && row.len() > 2 {
+                // Its time zone, which moving leaves as it is.
+                row.remove(2);
             }
             let statement = row.get(2).cloned().flatten();
             let hidden = || {

@@ -1,10 +1,15 @@
-//! Views and stored routines, and the statements that create them again exactly as they are.
+//! Views, stored routines and events, and the statements that bring them into another schema exactly as they are.
 
 use serde::{Deserialize, Serialize};
 use vt_proto::workflow::DDL_MARK;
-use vt_sql::{LexOptions, cursor::Cursor, ddl::Words};
+use vt_sql::{
+    LexOptions, classify,
+    cursor::Cursor,
+    ddl::{DdlStatement, Words},
+    splice::Splices,
+};
 
-use super::table::literal;
+use super::table::{Name, literal, quoted};
 
 /// The session variables with which a view, routine or trigger was created. MySQL stores them with it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -45,7 +50,7 @@ impl Variables {
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Program {
-    /// `view`, `function` or `procedure`.
+    /// `view`, `function`, `procedure` or `event`.
     pub kind: String,
     pub name: String,
     /// As `user@host`.
@@ -56,6 +61,40 @@ pub struct Program {
 }
 
 impl Program {
+    /// Whether it is an event. Shards get no copies of it, because each would run: see [`Self::move_event`].
+    pub fn is_event(&self) -> bool {
+        self.kind == "event"
+    }
+
+    /// An event is moved in its own character set, in which our UTF-8 would be another name.
+    pub fn problem(&self) -> Option<String> {
+        let are_ascii = self.name.is_ascii() && self.definer.is_ascii();
+        (self.is_event() && !are_ascii && !self.variables.charset.starts_with("utf8")).then(|| {
+            format!("event {} was created in the character set {}, and its name or definer is not ASCII; create it again in utf8mb4", self.name, self.variables.charset)
+        })
+    }
+
+    /// Moves an event to another schema in one statement, with its schedule, status and the time of its last run.
+    pub fn move_event(&self, [from, to]: [&str; 2], mark: &str) -> [Vec<u8>; 3] {
+        let (sql, lex) = (&self.statement[..], self.variables.lex());
+        let (user, host) = self.definer.rsplit_once('@').unwrap_or_default();
+        let [user, host] = [user, host].map(quoted);
+        let [old, new] = [from, to].map(|it| Name::new(it, &self.name));
+        let mut statement =
+            format!("{mark}ALTER DEFINER={user}@{host} EVENT {old} RENAME TO {new}").into_bytes();
+        if let Some(body) = DdlStatement::parse(sql, &lex).event_body() {
+            let mut edits = Splices::default();
+            for span in classify(sql, &lex).schemas {
+                if span.name_of(sql).eq_ignore_ascii_case(from.as_bytes()) {
+                    edits.replace(span, quoted(to));
+                }
+            }
+            statement.extend(b" DO ");
+            statement.extend(edits.within(sql, body).bytes);
+        }
+        self.variables.around(statement)
+    }
+
     /// Creates it in the current schema. The mark goes where MySQL keeps it for the binary log: into a view's query, or
     /// among a routine's parameters. There it is stored too, so it replaces the mark of an earlier workflow.
     pub fn create(&self, mark: &str) -> [Vec<u8>; 3] {
@@ -80,6 +119,21 @@ impl Program {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_moved_event_keeps_its_definer_and_names_the_new_schema() {
+        let event = Program {
+            kind: "event".to_owned(),
+            name: "do".to_owned(),
+            definer: "ann@%".to_owned(),
+            statement: b"CREATE DEFINER=`ann`@`%` EVENT `do` ON SCHEDULE EVERY 1 DAY DISABLE COMMENT 'do' DO BEGIN DO 1; DELETE FROM a.t; END".into(),
+            ..Program::default()
+        };
+        assert_eq!(
+            String::from_utf8_lossy(&event.move_event(["a", "b"], "M ")[1]),
+            "M ALTER DEFINER=`ann`@`%` EVENT `a`.`do` RENAME TO `b`.`do` DO BEGIN DO 1; DELETE FROM `b`.t; END"
+        );
+    }
 
     #[test]
     fn the_mark_goes_into_the_query_or_the_parameters() {

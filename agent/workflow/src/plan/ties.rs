@@ -125,7 +125,7 @@ pub struct Ties {
     /// The schema's foreign keys while the old tables are in use, and while the new ones are.
     pub keys: [Vec<ForeignKey>; 2],
     pub triggers: Vec<Trigger>,
-    /// For a sharding: the views and functions that each new shard gets.
+    /// For a sharding: the views and routines that each new shard gets, and the events that the first one gets.
     pub programs: Vec<Program>,
     /// For each of `tables`, the new names of renamed columns, in lower case. A dropped column gets a name that is not valid.
     pub renamed: BTreeMap<String, BTreeMap<String, String>>,
@@ -255,7 +255,9 @@ impl Ties {
                 it.name
             )
         });
-        taken.or_else(|| self.triggers.iter().find_map(Trigger::problem))
+        taken
+            .or_else(|| self.triggers.iter().find_map(Trigger::problem))
+            .or_else(|| self.programs.iter().find_map(Program::problem))
     }
 }
 

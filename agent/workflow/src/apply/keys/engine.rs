@@ -15,7 +15,7 @@ use super::clean::clean;
 use super::copier::Copier;
 use super::diff::Diff;
 use super::job::{CopyKind, Job};
-use super::layouts::create_programs;
+use super::layouts::{create_programs, move_events};
 use super::prepare::prepare;
 use super::state::State;
 use super::statistics::analyze;
@@ -92,6 +92,9 @@ impl<K: CopyKind> Engine<'_, K> {
             .as_ref()
             .filter(|it| it.is_prepared && !it.is_cleaning)
         {
+            if state.has_ties {
+                move_events(&mut session, &job.places, switched).await?;
+            }
             match self.verification_duty(&mut session, &job, state).await? {
                 Duty::ReadSnapshot => return self.verify(session, &job, (side, state)).await,
                 Duty::CompareAgain if start == Start::Clean => start = Start::Copy,

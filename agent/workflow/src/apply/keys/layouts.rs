@@ -13,7 +13,7 @@ use crate::plan::{
     flow::Flow,
     identity::UNINDEXED_ROWS_MAX,
     layout::{Extent, lookup_definition},
-    places::Side,
+    places::{Places, Side},
     table::{Name, joined, list, quoted},
     ties::{Ties, order::sort_parents_first},
     work::Plan,
@@ -175,7 +175,7 @@ async fn old_tables(
     Ok(None)
 }
 
-/// The keyspace's foreign keys, triggers, views and routines, with its tables spelled as in the vschema.
+/// The keyspace's foreign keys, triggers, views, routines and events, with its tables spelled as in the vschema.
 async fn ties(session: &mut Session, inventory: &Inventory) -> Result<Ties> {
     let (case, mut keys) = (session.name_case().await?, Vec::new());
     let tables = Vec::from_iter(inventory.copied.iter().map(|it| it.table.clone()));
@@ -197,7 +197,8 @@ async fn ties(session: &mut Session, inventory: &Inventory) -> Result<Ties> {
         list(homes)
     );
     let triggered = Vec::from_iter(session.column(&sql).await?.iter().filter_map(respell));
-    let programs = session.programs(&homes[0]).await?;
+    let mut programs = session.programs(&homes[0]).await?;
+    programs.extend(session.events(&homes[0]).await?);
     for (number, home) in homes.iter().enumerate() {
         let mut own = Vec::new();
         for table in &triggered {
@@ -302,6 +303,7 @@ pub async fn create_programs(session: &mut Session, job: &Job, ties: &Ties) -> R
         Inventory::read(session, job, Side::OldBesideShards, Extent::SomeShards).await?;
     for shard in &job.places.new_homes {
         let mut programs = ties.programs.clone();
+        programs.retain(|it| !it.is_event());
         for program in &mut programs {
             let own =
                 inventory
@@ -314,6 +316,16 @@ pub async fn create_programs(session: &mut Session, job: &Job, ties: &Ties) -> R
             .await?;
     }
     session.run("COMMIT").await.map(drop)
+}
+
+/// Moves the events to the first of the shards in use. That is not possible under the locks of a switch.
+pub async fn move_events(session: &mut Session, places: &Places, switched: bool) -> Result<()> {
+    let mut schemas = [&places.old_homes, &places.new_homes].map(|it| it[0].as_str());
+    schemas.rotate_left(usize::from(!switched));
+    if schemas[0] == schemas[1] {
+        return Ok(());
+    }
+    session.move_events(places.id, schemas).await
 }
 
 pub async fn plan_tables(

@@ -44,9 +44,6 @@ pub async fn read(login: &Login, keyspace: &str) -> anyhow::Result<Schema> {
         foreign_keys: Keys::of_catalog(reader.rows(&Keys::query_of_schema(keyspace)).await?)
             .foreign,
     };
-    let sql =
-        format!("SELECT event_name FROM information_schema.events WHERE event_schema = {own}");
-    schema.events = reader.texts::<1>(&sql).await?.concat();
     let sql = format!(
         "SELECT table_name, table_rows, data_length + index_length FROM information_schema.tables \
          WHERE table_schema = {own} AND table_type = 'BASE TABLE' ORDER BY 1"
