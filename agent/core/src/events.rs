@@ -17,6 +17,8 @@ pub enum Status {
     Disabled,
     /// The event arrived by replication, so it is disabled on the replica.
     Received,
+    /// It has that status, but was created here, with DISABLE ON REPLICA.
+    Dormant,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -34,6 +36,7 @@ pub fn changes(events: &BTreeMap<Name, Status>, notes: &BTreeMap<Name, bool>) ->
         let (noted, is_enabled) = (notes.get(name).copied(), *status != Status::Disabled);
         match (status, noted) {
             (Status::Received, _) => Some(Change::Switch(name.clone(), noted.unwrap_or(true))),
+            (Status::Dormant, _) => Some(Change::Switch(name.clone(), noted.unwrap_or(false))),
             (Status::EnabledInCopy, Some(false)) => Some(Change::Switch(name.clone(), false)),
             _ => (noted != Some(is_enabled)).then(|| Change::Note(name.clone(), is_enabled)),
         }
@@ -59,6 +62,7 @@ mod tests {
             (Some(Received), Some(true), Some(Switch(name(), true))),
             (Some(Received), Some(false), Some(Switch(name(), false))),
             (Some(Received), None, Some(Switch(name(), true))),
+            (Some(Dormant), None, Some(Switch(name(), false))),
             (
                 Some(EnabledInCopy),
                 Some(false),

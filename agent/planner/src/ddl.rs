@@ -7,6 +7,7 @@ mod definition;
 mod entry_changes;
 mod foreign;
 mod functions;
+mod late_checks;
 mod lookup_table;
 mod program_uses;
 mod programs;

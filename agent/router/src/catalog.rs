@@ -55,6 +55,8 @@ pub struct CatalogCache {
     /// schemas costs as much as a small statement. The outer key is the replica set's number, because a plan from
     /// before a move still names a shard's old replica set.
     homes: RefCell<BTreeMap<usize, BTreeMap<String, Rc<str>>>>,
+    /// Whether a trigger or procedure that reads LAST_INSERT_ID() has been seen. Any statement may then need its value.
+    pub programs_read_insert_id: Cell<bool>,
     /// The last statement lexed, shared by all caches of the thread.
     pub skeleton: RefCell<Skeleton>,
     /// Counts DDL in sharded keyspaces, through any thread of any router.

@@ -97,6 +97,8 @@ pub struct Context {
     only_reads: bool,
     /// The inserted rows have explicit ids; see [`Request::keeps_insert_id`].
     pub keeps_insert_id: bool,
+    /// The statement calls a procedure that may change LAST_INSERT_ID(), which no response tells.
+    may_set_insert_id: bool,
     /// The statement's stored functions were checked, and leave no state on a connection.
     has_checked_functions: bool,
     /// The retries left for an upsert that loses a race with another session, and whether its plan can lose one.
@@ -133,6 +135,7 @@ impl Context {
         self.origins = None;
         self.limits = None;
         (self.keeps_insert_id, self.has_checked_functions) = (false, false);
+        self.may_set_insert_id = false;
         (self.scatter, self.rows_shipped) = (None, 0);
     }
 
@@ -190,6 +193,9 @@ impl Executor<'_> {
             request.is_detour = true;
         }
         request.keeps_insert_id = self.context.keeps_insert_id;
+        if self.context.may_set_insert_id {
+            request.traits |= Traits::LAST_INSERT_ID | Traits::SETS_LAST_INSERT_ID;
+        }
         self.context.spare_connection(request);
         self.context.diagnostics = None;
         Ok(request
@@ -206,6 +212,9 @@ impl Executor<'_> {
         is_binary: bool,
         sequence: u8,
     ) -> Result<Reply, Failure> {
+        if self.state.has_unread_insert_id() && !analysis.traits.intersects(Traits::ASKS_BACK) {
+            Box::pin(self.read_insert_id()).await?;
+        }
         self.context.names = catalog.names();
         self.context.only_reads = analysis.is_read_only;
         let mut may_repeat = analysis.is_read_only;
@@ -226,7 +235,8 @@ impl Executor<'_> {
             // End any transaction that the router began for a query; it has nothing to commit. A write ends its own.
             let was_implicit = self.close_snapshot().await;
             let is_upsert = std::mem::take(&mut self.context.may_be_overtaken);
-            if (std::mem::take(&mut self.context.may_deadlock) || is_upsert)
+            let replaces = analysis.first.kind == Kind::Replace;
+            if (std::mem::take(&mut self.context.may_deadlock) || is_upsert || replaces)
                 && self.context.upsert_repeats > 0
                 && let Err(Failure::Answer(error)) = &reply
                 && (is_upsert && error.code() == DUPLICATE_ENTRY
@@ -281,6 +291,9 @@ impl Executor<'_> {
             };
             let moved = changes.affected_rows.saturating_sub(in_place);
             changes.updated = Some((matched + moved, changed + moved));
+            if !analysis.traits.contains(Traits::SETS_LAST_INSERT_ID) {
+                changes.last_insert_id = 0;
+            }
         }
         Ok(Reply::Changed(changes, sequence))
     }
@@ -340,7 +353,9 @@ impl Executor<'_> {
         is_binary: bool,
         sequence: u8,
     ) -> Result<Reply, Failure> {
-        self.context.keeps_insert_id = plan.has_sequence;
+        // A row that moves to another shard is inserted there with its id.
+        let inserts_nothing = matches!(analysis.first.kind, Kind::Update | Kind::Delete);
+        self.context.keeps_insert_id = plan.has_sequence || inserts_nothing;
         self.context.scatter = Some(Box::new(std::mem::take(&mut plan.scatter)));
         if let (Kind::Set(_), [part], None) =
             (&analysis.first.kind, plan.route.parts(), &catalog.chosen)

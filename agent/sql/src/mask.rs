@@ -1,6 +1,8 @@
 //! Removes the values from a statement, so that it can be stored and still be planned. Each value becomes a stand-in of
 //! the same kind, and equal values get equal stand-ins.
 
+use crate::cursor::Cursor;
+use crate::ddl::Words;
 use crate::lexer::Lexer;
 use crate::options::LexOptions;
 use crate::splice::quoted;
@@ -10,9 +12,10 @@ use crate::token::{Span, Token, TokenKind, string_value};
 /// The statement without comments, and with a stand-in for each value, which `hash` chooses. It is to be read with the
 /// default [`LexOptions`].
 ///
-/// 0, the empty string, and numbers that are syntax (in LIMIT, ORDER BY 2, DECIMAL(10, 2)) are kept.
+/// 0, the empty string, and numbers that are syntax (in LIMIT, ORDER BY 2, DECIMAL(10, 2), NOW(6)) are kept.
 pub fn mask(sql: &[u8], options: &LexOptions, hash: &dyn Fn(&[u8]) -> u64) -> String {
     let mut syntax = syntax_spans(sql, options);
+    syntax.extend(precisions(sql, options));
     syntax.sort_unstable();
     let (mut syntax, mut syntax_end) = (syntax.into_iter().peekable(), 0);
     let mut masked = Vec::with_capacity(sql.len());
@@ -37,6 +40,21 @@ pub fn mask(sql: &[u8], options: &LexOptions, hash: &dyn Fn(&[u8]) -> u64) -> St
         }
     }
     String::from_utf8_lossy(masked.trim_ascii_end()).into_owned()
+}
+
+/// The arguments of the functions that read the clock.
+fn precisions(sql: &[u8], options: &LexOptions) -> Vec<Span> {
+    let items = Vec::from_iter(Cursor::new(sql, 0, options));
+    let words = Words { sql, items: &items };
+    let clocks = "NOW SYSDATE CURTIME CURRENT_TIME CURRENT_TIMESTAMP LOCALTIME LOCALTIMESTAMP UTC_TIME UTC_TIMESTAMP";
+    let is_call = |at: &usize| {
+        words.symbol(at + 1) == b'(' && words.symbol(at + 3) == b')' && words.is_any(*at, clocks)
+    };
+    words
+        .positions()
+        .filter(is_call)
+        .map(|at| items[at + 2].span)
+        .collect()
 }
 
 fn syntax_spans(sql: &[u8], options: &LexOptions) -> Vec<Span> {
@@ -125,6 +143,7 @@ mod tests {
                 "SELECT CAST(a AS DECIMAL(10, 2)), \"ab\", _binary 0x01, DATE'2020-01-01' -- secret",
                 "SELECT CAST(a AS DECIMAL(10, 2)), 'vc4', _binary x'0000010a', DATE'1972-09-01'",
             ),
+            ("SELECT NOW(6), ABS(7)", "SELECT NOW(6), ABS(56)"),
             ("CALL p(7, 'ab') LIMIT 7", "CALL p(56, 'vc4') LIMIT 56"),
         ] {
             assert_eq!(masked(sql, ""), wanted);

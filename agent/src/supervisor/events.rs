@@ -146,6 +146,7 @@ impl EventKeeper {
                 ("ENABLED", true) => Status::Enabled,
                 ("ENABLED", false) => Status::EnabledInCopy,
                 ("DISABLED", _) => Status::Disabled,
+                (_, true) => Status::Dormant,
                 _ => Status::Received,
             };
             makers.insert(

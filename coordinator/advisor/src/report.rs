@@ -163,7 +163,7 @@ fn report(sharded: &Sharded<'_>, workload: &Workload) -> Report {
             tables
                 .clone()
                 .filter_map(|it| collation_hint(sharded, it))
-                .chain(crate::ties::hints(schema)),
+                .chain(crate::ties::hints(schema, &sharded.vschema)),
         ),
         transactions: Shares {
             one_shard,

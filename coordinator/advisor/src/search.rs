@@ -267,7 +267,8 @@ impl<'a> Search<'a> {
         let mut choices = vec![Placement::Pinned];
         // An empty table is never made a reference table, because nothing shows that it will stay small.
         choices.extend(
-            (!table.spreads.is_empty() && self.may_be_copied[at]).then_some(Placement::Reference),
+            (!table.spreads.is_empty() && table.has_key() && self.may_be_copied[at])
+                .then_some(Placement::Reference),
         );
         choices.extend(self.keys[at].iter().copied().map(Placement::by));
         let Placement::Sharded { column, searched } = present else {

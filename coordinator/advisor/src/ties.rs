@@ -66,14 +66,19 @@ pub fn ties(schema: &Schema) -> Vec<Option<String>> {
     schema.tables.iter().map(tie).collect()
 }
 
-/// A hint for each tied table that has at least a twentieth of the data.
-pub fn hints(schema: &Schema) -> impl Iterator<Item = String> {
+/// A hint for each tied table that has at least a twentieth of the data, unless the vschema spreads it all the same.
+pub fn hints(schema: &Schema, vschema: &CompiledKeyspace) -> impl Iterator<Item = String> {
     let all: u64 = schema.tables.iter().map(|it| it.bytes).sum();
     let large = schema
         .tables
         .iter()
         .zip(ties(schema))
-        .filter(move |it| it.0.bytes >= all / 20);
+        .filter(move |it| it.0.bytes >= all / 20)
+        .filter(|it| {
+            !vschema
+                .table(it.0.name.as_bytes())
+                .is_some_and(CompiledTable::is_spread)
+        });
     large.filter_map(|(table, tie)| {
         Some(format!(
             "{} cannot be sharded, because {}",

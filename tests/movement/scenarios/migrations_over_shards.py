@@ -5,9 +5,10 @@ import json
 from concurrent.futures import ThreadPoolExecutor
 
 from ..cluster import SECOND, USER
-from ..expect import contains, equal, fails, same_rows, until
+from ..expect import Cases, contains, equal, fails, same_rows, until
 from ..stage import Stage, scenario, vschema_of
 from .keys_over_shards import Pair, numbers
+from .random_keys import spread_keyspace
 from .splits import start
 
 
@@ -21,7 +22,7 @@ def an_alter_that_a_row_breaks_changes_no_shard(stage: Stage) -> None:
         for owner in (1, 4):
             pair.same(f"INSERT INTO {table} VALUES (20, {owner}, NULL, 'long'), (21, {owner}, 1, '\N{SNOWMAN}')")
             for sql, error in (
-                ("ALTER TABLE {} MODIFY n INT NOT NULL, ADD more INT", "1138"),
+                ("ALTER TABLE {} MODIFY n INT NOT NULL, ADD more INT", "1265"),
                 ("ALTER TABLE {} DROP n, MODIFY word VARCHAR(2)", "1265"),
                 ("ALTER TABLE {} ADD CONSTRAINT few_{} CHECK (id < 20)", "3819"),
                 ("ALTER TABLE {} CONVERT TO CHARACTER SET ascii", "1366"),
@@ -123,7 +124,7 @@ def a_procedure_is_routed_by_its_argument_or_disabled(stage: Stage) -> None:
     pair.same(*(f"CALL book({it}, {it})" for it in range(1, 10)), "CALL Book(20, '4')")
     for end in ("ROLLBACK", "COMMIT"):
         pair.same("BEGIN", "CALL book(30, 1)", "CALL book(30, 4)", "UPDATE account SET balance = balance + 1", end, "TABLE account", "TABLE entry")
-    for sql, words in (("CALL book(1, 2 + 2)", "argument 2"), ("CALL hand_over(1, 4)", "entry.account"), ("SELECT total()", "disabled")):
+    for sql, words in (("CALL book(1, 2 + 2)", "argument 2"), ("CALL book(1, 3.6)", "argument 2"), ("CALL hand_over(1, 4)", "entry.account"), ("SELECT total()", "disabled")):
         with fails("1235", words):
             pair.session.run(sql)
 
@@ -206,10 +207,11 @@ def events_run_once_in_the_first_shard_through_a_sharding_and_a_split(stage: Sta
     check(f"{name}$_20")
 
     session = stage.application(name)
+    session.run("CREATE TABLE calm (id INT PRIMARY KEY)", "ALTER EVENT idle DO DELETE FROM calm")
     for sql in (
         "CREATE EVENT late ON SCHEDULE EVERY 1 DAY DO DELETE FROM spread",
         "ALTER EVENT idle DO DELETE FROM spread",
-        "ALTER VSCHEMA ON tick ADD VINDEX hash(id)",
+        "ALTER VSCHEMA ON calm ADD VINDEX hash(id)",
     ):
         with fails("would see only one shard"):
             session.run(sql)
@@ -218,3 +220,73 @@ def events_run_once_in_the_first_shard_through_a_sharding_and_a_split(stage: Sta
     equal(admin.column(check_sql), [f"{name}$_20"], "the schemas with the new event")
     equal([it[:2] for it in session.rows("SHOW EVENTS")], [(name, "beat"), (name, "later")], "SHOW EVENTS")
     session.run("DROP EVENT beat", "DROP EVENT later")
+
+
+PARTITIONS = "PARTITION BY RANGE (id) (PARTITION low VALUES LESS THAN (100), PARTITION high VALUES LESS THAN MAXVALUE)"
+# The columns after the id, their values in the rows 1 and 4, which are in the first and the last shard, the ALTER, and its error.
+FAILING_ALTERS = (
+    ("v INT", "1", "NULL", "MODIFY v INT NOT NULL", 1138),
+    ("v INT, CONSTRAINT positive CHECK (v > 0) NOT ENFORCED", "1", "-1", "ALTER CHECK positive ENFORCED", 3819),
+    ("v INT", "1", "1000", "ADD w TINYINT DEFAULT (v)", 1264),
+    ("v INT, g TINYINT AS (v) INVISIBLE", "1", "10", "MODIFY g TINYINT AS (v * 20)", 1264),
+    ("v GEOMETRY", "POINT(1, 1)", "ST_SRID(POINT(1, 1), 4326)", "MODIFY v GEOMETRY SRID 0", 3643),
+    ("a INT, b INT, UNIQUE k (a, b)", "1, 1", "1, 2", "DROP b", 1062),
+    ("a INT, g INT AS (a) STORED, UNIQUE k (g)", "1, DEFAULT", "2, DEFAULT", "MODIFY g INT AS (a DIV 10) STORED", 1235),
+    ("a DOUBLE, g DOUBLE AS (a) STORED, UNIQUE k (g)", "1.1, DEFAULT", "1.2, DEFAULT", "MODIFY a INT", 1235),
+    ("a INT, b INT, UNIQUE k (a, b)", "1, 1", "1, 2", "DROP KEY k, ADD c INT NOT NULL, ADD UNIQUE k (a, c)", 1235),
+    ("a INT", "1", "2", "ADD c INT NOT NULL, ADD KEY i (a, c), ADD UNIQUE (c)", 1062),
+    ("a INT", "1", "2", "ADD p DECIMAL(5, 2) DEFAULT 9, ADD FOREIGN KEY (p) REFERENCES parent (k)", 1452),
+    ("a INT", "1", "2", "DROP a, ADD p DECIMAL(5, 2) DEFAULT 9, ADD FOREIGN KEY (p) REFERENCES parent (k)", 1235),
+    ("p DECIMAL(5, 2), FOREIGN KEY (p) REFERENCES parent (k)", "1.25", "1.25", "MODIFY p DECIMAL(5, 1)", 1832),
+    ("w VARCHAR(9), FOREIGN KEY (w) REFERENCES parent (word)", "'A'", "'a'", "MODIFY w VARCHAR(9) COLLATE utf8mb4_bin", 3780),
+)
+
+
+@scenario(314)
+def an_alter_that_would_break_a_row_or_a_key_leaves_all_shards_as_they_were(stage: Stage) -> None:
+    name, cases = spread_keyspace(stage, vschema_of(t=("id", "hash"), parent=("id", "hash"), parted=("id", "hash"))), Cases()
+    session, shards = stage.application(name), [stage.application(f"{name}:{it}") for it in ("-40", "40-80", "80-c0", "c0-")]
+    session.run("CREATE TABLE parent (id INT, k DECIMAL(5, 2) PRIMARY KEY, word VARCHAR(9) UNIQUE)", "INSERT INTO parent VALUES (3, 1.25, 'a')")
+
+    def check(columns: str, first: str, last: str, clauses: str, error: int) -> None:
+        session.run("DROP TABLE IF EXISTS t", f"CREATE TABLE t (id INT PRIMARY KEY, {columns})", f"INSERT INTO t VALUES (1, {first}), (4, {last})")
+        before = session.rows("SHOW CREATE TABLE t")
+        with cases.case(clauses):
+            with fails(f"({error},"):
+                session.run(f"ALTER TABLE t {clauses}")
+            equal([it.rows("SHOW CREATE TABLE t") for it in shards], [before] * len(shards), "the definitions")
+
+    for it in FAILING_ALTERS:
+        check(*it)
+    session.run("SET sql_mode = ''")
+    check("a INT UNIQUE", "NULL", "NULL", "MODIFY a INT NOT NULL", 1235)
+    check("p DECIMAL(5, 2), FOREIGN KEY (p) REFERENCES parent (k)", "1.25", "NULL", "MODIFY p DECIMAL(5, 2) NOT NULL", 1832)
+    session.run("DROP TABLE t", "CREATE TABLE t (id INT PRIMARY KEY)", f"CREATE TABLE parted (id INT PRIMARY KEY) {PARTITIONS}")
+    session.run("INSERT INTO t VALUES (101), (102), (103), (105), (4)")
+    with fails("(1737,"):
+        session.run("ALTER TABLE parted EXCHANGE PARTITION high WITH TABLE t")
+    equal(session.rows("TABLE parted"), [], "the rows after a failed exchange")
+    session.run("CREATE TABLE word (w VARCHAR(9) COLLATE utf8mb4_de_pb_0900_ai_ci PRIMARY KEY)")
+    with fails("equal in utf8mb4_de_pb"):
+        session.run("ALTER VSCHEMA ON word ADD VINDEX words(w) USING unicode_loose_xxhash")
+    cases.finish()
+
+
+@scenario(315)
+def the_session_and_stored_programs_share_the_last_insert_id(stage: Stage) -> None:
+    pair = Pair(
+        stage,
+        vschema_of(spread=("owner", "hash")),
+        "CREATE TABLE spread (id INT AUTO_INCREMENT PRIMARY KEY, owner INT NOT NULL, note INT)",
+        "CREATE TABLE home (id INT AUTO_INCREMENT PRIMARY KEY, note INT) AUTO_INCREMENT = 500",
+        "CREATE TABLE noted (id INT PRIMARY KEY, note INT)",
+        "CREATE PROCEDURE adds() INSERT INTO home (note) VALUES (LAST_INSERT_ID())",
+        "CREATE TRIGGER notes BEFORE INSERT ON noted FOR EACH ROW SET NEW.note = LAST_INSERT_ID()",
+    )
+    ask, ids = "SELECT LAST_INSERT_ID()", itertools.count(1)
+    pair.same("INSERT INTO spread (owner) VALUES (1), (2), (3), (4)", "ALTER TABLE spread MODIFY note SMALLINT", ask)
+    pair.same("UPDATE spread SET owner = 4 WHERE id = 3", ask, "INSERT INTO home (note) VALUES (1)", ask, "INSERT INTO home (note) VALUES (2)", ask)
+    for begin, owner in itertools.product(("BEGIN", "DO 0"), (1, 4)):
+        insert = f"INSERT INTO spread (owner, note) VALUES ({owner}, LAST_INSERT_ID())"
+        pair.same(begin, insert, f"INSERT INTO noted (id) VALUES ({next(ids)})", insert, "CALL adds()", insert, "CALL adds()", ask, "COMMIT")
+        pair.same("TABLE spread", "TABLE home", "TABLE noted")

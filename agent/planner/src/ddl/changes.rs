@@ -183,6 +183,25 @@ impl Changes {
                 .is_some()
     }
 
+    pub(super) fn added_items(&self) -> impl Iterator<Item = &TableItem> {
+        self.actions.iter().flat_map(|action| match action {
+            Action::Add(items) => &items[..],
+            _ => &[],
+        })
+    }
+
+    pub(super) fn added_column(&self, name: &str) -> Option<&ColumnDefinition> {
+        let mut columns = self.added_items().filter_map(TableItem::column);
+        columns.find(|it| it.name.lowercase() == name)
+    }
+
+    /// Whether the statement is EXCHANGE PARTITION, which a second run takes back.
+    pub fn swaps_rows(&self) -> bool {
+        self.actions
+            .iter()
+            .any(|it| matches!(it, Action::ExchangePartition(_)))
+    }
+
     /// Whether the statement drops or renames a column.
     pub fn removes_columns(&self) -> bool {
         !self.gone_columns.is_empty()

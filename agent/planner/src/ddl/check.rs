@@ -9,10 +9,12 @@ use vt_sql::{
 use vt_vschema::{CompiledKeyspace, CompiledTable, TableKind, TableVindex};
 
 use super::changes::{Cascade, Changes, Verb, assigned_by_trigger_body, collation, data_type};
+use super::collations::is_of_language;
 use super::foreign::is_placed_by_router;
 use super::functions::varying_call;
 use super::proof::Proof;
 use crate::sharding::{Column, ColumnKind, Keys, UniqueKey};
+use vt_vschema::vindex::Reads;
 
 /// A table's current definition and state on the servers.
 #[derive(Debug, Clone, Default)]
@@ -298,6 +300,17 @@ fn check_new_column(
             "{subject}: MySQL sets its value automatically. Choose a column that the application sets"
         ));
     }
+    let place = vindex.columns.iter().position(|it| it == name).unwrap_or(0);
+    let is_loose = vindex
+        .vindex
+        .function()
+        .is_some_and(|it| it.reads(place) == Reads::LooseText);
+    if is_loose && is_of_language(&column.collation) {
+        return Err(format!(
+            "{subject}: it would put texts into different shards that are equal in {}. Give the column the collation utf8mb4_0900_ai_ci",
+            column.collation
+        ));
+    }
     Ok(())
 }
 
@@ -351,12 +364,8 @@ pub fn check_entry<'a>(
 }
 
 /// The unique keys that a statement adds, under the names that MySQL will give them.
-fn new_unique_keys(changes: &Changes) -> impl Iterator<Item = UniqueKey> {
-    let items = changes.actions.iter().flat_map(|action| match action {
-        Action::Add(items) => &items[..],
-        _ => &[],
-    });
-    items.filter_map(|item| {
+pub(super) fn new_unique_keys(changes: &Changes) -> impl Iterator<Item = UniqueKey> {
+    changes.added_items().filter_map(|item| {
         let ItemKind::Index {
             is_primary,
             is_unique: true,
@@ -495,7 +504,7 @@ mod tests {
     #[test]
     fn a_vindex_columns_type_may_change_only_while_the_table_is_empty() {
         for sql in [
-            "ALTER TABLE member MODIFY id VARCHAR(20)",
+            "ALTER TABLE member MODIFY id VARCHAR(5)",
             "ALTER TABLE member MODIFY id INT UNSIGNED",
             "ALTER TABLE member MODIFY mail VARCHAR(99)",
             "ALTER TABLE member MODIFY mail VARCHAR(9) COLLATE utf8mb4_bin",

@@ -15,6 +15,21 @@ fn charset(collation: &str) -> &str {
     }
 }
 
+/// Whether the collation follows the rules of a language, by which ordinary words are equal that a loose vindex tells
+/// apart, such as `bär` and `baer`.
+pub(super) fn is_of_language(collation: &str) -> bool {
+    let plain = "_bin _cs _cs_ks _general_ci _mysql500_ci _unicode_ci _520_ci mb4_0900_ai_ci mb4_0900_as_ci latin1_swedish_ci \
+                 _chinese_ci _japanese_ci _korean_ci";
+    collation.contains('_') && !plain.split(' ').any(|it| collation.ends_with(it))
+}
+
+/// Whether a loose vindex may tell texts apart that are equal in the collation `after`, but were not before.
+fn equates_more([before, after]: [&str; 2]) -> bool {
+    // The first makes ß equal to s, and the second ü to y.
+    let is_new = |end: &&str| after.ends_with(end) && !before.ends_with(end);
+    is_of_language(after) || ["_general_ci", "latin1_swedish_ci"].iter().any(is_new)
+}
+
 impl Changes {
     /// The collation of a text column after the statement. `new` is the column's new definition, if it gets one.
     fn collation_after(
@@ -98,7 +113,7 @@ fn follows(
     let keeps_bytes = from == to || to == "utf8mb4" && ["ascii", "utf8mb3"].contains(&from);
     if let Some(function) = vindex.vindex.function() {
         return if function.is_loose(place) {
-            keeps_bytes || [from, to] == ["latin1", "utf8mb4"]
+            (keeps_bytes || [from, to] == ["latin1", "utf8mb4"]) && !equates_more([before, after])
         } else {
             let are_exact = before.ends_with("_bin") && after.ends_with("_bin");
             keeps_bytes && are_exact && function.reads(place) == Reads::Bytes

@@ -7,9 +7,9 @@ use vt_sql::{
 };
 use vt_vschema::{CompiledKeyspace, CompiledTable, ForeignKeyMode, Keyspace};
 
-use super::changes::Changes;
-use super::check::TableFacts;
-use crate::sharding::ForeignKey;
+use super::changes::{Changes, data_type};
+use super::check::{TableFacts, keeps_values};
+use crate::sharding::{Column, ColumnKind, ForeignKey, Keys};
 
 /// Ends the name of a vindex by which a router has sharded a table like its parent.
 const OF_PARENT: &str = "_of_parent";
@@ -66,6 +66,46 @@ impl Changes {
             }
         }
         all
+    }
+
+    /// Whether the statement may change the values in a column at either end of a foreign key that stays. MySQL refuses
+    /// that, but only with its checks on.
+    pub fn converts_key_column(&self, facts: &TableFacts, keys: &Keys) -> bool {
+        let is_converted = |old: &Column| {
+            let Some(new) = self.redefinition(&old.name.to_lower_name()) else {
+                return !old.collation.is_empty()
+                    && self
+                        .converts_to
+                        .as_ref()
+                        .is_some_and(|it| *it != old.collation);
+            };
+            let size = (Some(new.size.unwrap_or(10)), Some(new.scale.unwrap_or(0)));
+            let is_same = match old.kind {
+                ColumnKind::Decimal => {
+                    data_type(new) == "decimal" && (old.size(0), old.size(1)) == size
+                }
+                ColumnKind::Named => old.definition.starts_with(&data_type(new)),
+                _ => keeps_values(
+                    old,
+                    new,
+                    self.collation.as_ref().unwrap_or(&facts.collation),
+                ),
+            };
+            !is_same || old.is_nullable && new.is_required
+        };
+        let own = keys
+            .foreign
+            .iter()
+            .filter(|it| !self.drops_key(&it.name))
+            .flat_map(|it| &it.columns);
+        let others = keys
+            .referencing
+            .iter()
+            .filter(|it| it.child != it.parent || !self.drops_key(&it.name));
+        let names = own.chain(others.flat_map(|it| &it.parent_columns));
+        names
+            .filter_map(|it| facts.column(&it.to_lower_name()))
+            .any(is_converted)
     }
 
     /// The ALTER VSCHEMA that puts the rows of an empty table without an entry into the shards of their parents, so that

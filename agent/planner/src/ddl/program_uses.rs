@@ -33,6 +33,8 @@ pub struct Uses {
     pub routines: BTreeSet<String>,
     pub calls_procedure: bool,
     pub has_user_variable: bool,
+    /// Whether it reads or sets LAST_INSERT_ID().
+    pub has_insert_id: bool,
     pub may_end_transaction: bool,
     /// Something that no sharded keyspace allows in a body.
     pub forbidden: Option<&'static str>,
@@ -102,6 +104,8 @@ impl Uses {
 
     fn note(&mut self, text: &Words<'_>, at: usize) {
         self.has_user_variable |= text.items[at].kind == TokenKind::UserVariable;
+        let token = text.items[at].span.of(text.sql).to_ascii_lowercase();
+        self.has_insert_id |= token.ends_with(b"last_insert_id") || token == b"@@identity";
         if at == 0 || text.is(at - 1, "set") || text.symbol(at - 1) == b',' {
             let mut last = at;
             while text.symbol(last + 1) == b'.' {

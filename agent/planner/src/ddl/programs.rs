@@ -191,6 +191,7 @@ impl Programs {
             });
             all.tables.extend(uses.tables);
             all.has_user_variable |= uses.has_user_variable;
+            all.has_insert_id |= uses.has_insert_id;
             all.may_end_transaction |= uses.may_end_transaction;
             all.forbidden = all.forbidden.or(uses.forbidden);
         }
@@ -276,7 +277,11 @@ impl Programs {
             } else if is_written && let Some(key) = self.spanning_key(&name, vschema) {
                 return Some(format!(
                     "writes to table {name}, which would bypass the router's checks of foreign key {}; leave both {} and {} without a vschema entry",
-                    key.name, key.child, key.parent
+                    Some(&key.name[..])
+                        .filter(|it| !it.is_empty())
+                        .unwrap_or("without a name"),
+                    key.child,
+                    key.parent
                 ));
             }
         }

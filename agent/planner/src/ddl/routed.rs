@@ -32,8 +32,12 @@ impl RoutedCall {
         let routine = vschema.routine(&procedure).filter(|it| !it.disabled)?;
         let arguments = words.rest(at).list();
         let is_literal = |it: &&Words<'_>| {
-            // A literal may have a sign or a character set before it.
-            matches!(it.items, [value] | [_, value] if matches!(value.kind, TokenKind::Number | TokenKind::Text | TokenKind::Hex))
+            // A sign or a character set may come first. MySQL converts other literals by the type of the parameter.
+            matches!(it.items, [value] | [_, value] if match value.kind {
+                TokenKind::Number => value.span.of(sql).iter().all(u8::is_ascii_digit),
+                TokenKind::Hex => it.items.len() == 2 && it.items[0].kind == TokenKind::Word,
+                kind => kind == TokenKind::Text,
+            })
         };
         let has_more = items.iter().skip(1).any(|it| {
             it.kind == TokenKind::Word && it.span.of(sql).eq_ignore_ascii_case(b"SELECT")
@@ -44,7 +48,7 @@ impl RoutedCall {
                 Err("a subquery or stored function among its arguments; pass values".to_owned())
             }
             None => Err(format!(
-                "anything but a number, a string or a parameter as argument {}, which chooses its shard",
+                "anything but an integer, a string or a parameter as argument {}, which chooses its shard",
                 routine.argument
             )),
             Some(value) => {

@@ -3,7 +3,7 @@
 
 use vt_sql::{
     LexOptions,
-    ddl::{Action, Clause, DdlStatement, ItemKind, Operation, TableItem},
+    ddl::{Action, Clause, DdlStatement, ItemKind, Operation, TableItem, Words},
     splice::{qualified, quoted},
 };
 use vt_vschema::CompiledTable;
@@ -30,6 +30,19 @@ pub struct TrialStatements {
     pub fill: Vec<u8>,
     pub alter: Vec<u8>,
     pub empty: Vec<u8>,
+    /// MySQL cannot rebuild such a table in place.
+    pub has_fulltext_index: bool,
+}
+
+/// The tokens without the comments between them, for a part of a statement may begin or end inside a version comment.
+fn plain_text(words: Words<'_>) -> Vec<u8> {
+    let (mut text, mut end) = (Vec::new(), None);
+    for item in words.items {
+        text.extend(end.filter(|it| *it < item.span.start).map(|_| b' '));
+        text.extend(item.span.of(words.sql));
+        end = Some(item.span.end);
+    }
+    text
 }
 
 /// A temporary table can have neither a foreign key nor a FULLTEXT index.
@@ -96,6 +109,7 @@ fn depends_on_rows(statement: &DdlStatement<'_>, clause: &Clause, facts: &TableF
             };
             new.is_generated
                 || text.contains("check(")
+                || statement.words().within(clause.span).find("SRID").is_some()
                 || !is_repeated && !keeps_values(old, new, &facts.collation)
         }
         Action::Add(items) => items.iter().any(|item| match &item.kind {
@@ -104,8 +118,13 @@ fn depends_on_rows(statement: &DdlStatement<'_>, clause: &Clause, facts: &TableF
                 let gets_zero_date = new.is_required
                     && new.default.is_none()
                     && is_date.contains(&&*new.type_name.to_lowercase());
-                let has_check = statement.words().within(item.span).find("CHECK");
-                new.is_generated || gets_zero_date || has_check.is_some()
+                let words = statement.words().within(item.span);
+                let default = words.find("DEFAULT");
+                let computes_default = default.is_some_and(|at| words.symbol(at + 1) == b'(');
+                new.is_generated
+                    || gets_zero_date
+                    || computes_default
+                    || words.find("CHECK").is_some()
             }
             ItemKind::Index { parts, .. } => parts.contains(&None),
             kind => *kind == ItemKind::Check,
@@ -155,7 +174,8 @@ impl Trial {
         }
         let tried = statement.clauses.iter();
         let tried = tried.filter(|it| is_tried(&statement, it));
-        let clauses = Vec::from_iter(tried.map(|it| it.span.of(sql))).join(&b", "[..]);
+        let clauses = Vec::from_iter(tried.map(|it| plain_text(statement.words().within(it.span))))
+            .join(&b", "[..]);
         Some(Self {
             clauses,
             is_in_place,
@@ -174,7 +194,7 @@ impl Trial {
         for action in statement.actions() {
             if let Action::Add(all) = action {
                 let kept = all.iter().filter(|it| fits_temporary_table(&statement, it));
-                items.extend(kept.map(|it| it.span.of(definition)));
+                items.extend(kept.map(|it| plain_text(statement.words().within(it.span))));
             }
         }
         let stored = facts.columns.iter().filter(|it| !it.is_generated);
@@ -209,6 +229,7 @@ impl Trial {
             ]),
             alter: join(&[b"ALTER TABLE", &own, &self.clauses]),
             empty: join(&[b"TRUNCATE", &own]),
+            has_fulltext_index: statement.words().find("FULLTEXT").is_some(),
         }
     }
 }
@@ -255,6 +276,10 @@ mod tests {
             (
                 "ALTER TABLE t ALTER CHECK c ENFORCED",
                 "ALTER CHECK c ENFORCED",
+            ),
+            (
+                "ALTER TABLE t ADD w INT DEFAULT (n) /*!80023 INVISIBLE */",
+                "ADD w INT DEFAULT (n) INVISIBLE",
             ),
             (
                 "CREATE UNIQUE INDEX u ON t (n, e) LOCK = NONE",

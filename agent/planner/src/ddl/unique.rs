@@ -6,16 +6,20 @@ use vt_sql::{
     IgnoreCase,
     ddl::{Action, ColumnDefinition, KeyPart},
 };
-use vt_vschema::TableVindex;
+use vt_vschema::{CompiledTable, TableVindex};
 
 use super::changes::{Changes, collation, data_type};
-use super::check::{TableFacts, keeps_values};
+use super::check::{TableFacts, keeps_values, new_unique_keys};
 use crate::sharding::{Column, ColumnKind, Keys, UniqueKey};
 
 #[derive(Debug, PartialEq, Eq)]
 pub enum UniqueCheck {
-    /// Search these values for duplicates.
-    Search(Vec<KeyValue>),
+    /// Search the values of the key with this name for duplicates.
+    Search(String, Vec<KeyValue>),
+    /// Nothing can tell whether an existing key will still hold. Refuse the statement with this text.
+    Refuse(String),
+    /// Without strict mode, each NULL in this column of a key would become the same value.
+    ReplacesNull(String),
     /// The key's values are not known yet. Give this warning.
     Warn(&'static str),
 }
@@ -154,22 +158,46 @@ impl KeyValue {
 impl Changes {
     /// Whether [`Changes::unique_checks`] can have a result.
     pub fn affects_unique_keys(&self) -> bool {
-        let redefines = |it: &Action| matches!(it, Action::Redefine(..) | Action::Convert(_));
+        let redefines = |it: &Action| {
+            matches!(
+                it,
+                Action::Redefine(..) | Action::Convert(_) | Action::DropColumn(_)
+            )
+        };
         !self.unique_keys.is_empty() || self.actions.iter().any(redefines)
     }
 
-    /// The checks for a table with this primary vindex, which has `keys` before the statement.
+    /// The checks for a table with this vschema entry, which has `keys` before the statement.
     pub fn unique_checks(
         &self,
         facts: &TableFacts,
         keys: &Keys,
-        primary: &TableVindex,
+        entry: &CompiledTable,
     ) -> Vec<UniqueCheck> {
+        let Some(primary) = entry.primary() else {
+            return Vec::new();
+        };
         let added = self.unique_keys.iter();
         let added = added.flat_map(|it| self.check_added(facts, it, primary));
-        let kept = keys.unique.iter();
-        let kept = kept.filter_map(|it| self.check_converted(facts, it, primary));
-        added.chain(kept).collect()
+        let kept = keys.unique.iter().filter(|key| {
+            !self.drops_key(&key.name)
+                && !entry.waives(&key.name)
+                && !primary.columns.iter().all(|it| key.has(it))
+        });
+        added
+            .chain(kept.flat_map(|it| self.check_kept(facts, it)))
+            .collect()
+    }
+
+    pub(super) fn drops_key(&self, name: &str) -> bool {
+        let is_named = |it: &Action| matches!(it, Action::DropForeignKey(own) if own.text().eq_ignore_case(name));
+        self.dropped_keys.iter().any(|it| it.eq_ignore_case(name))
+            || self.actions.iter().any(is_named)
+    }
+
+    fn drops_column(&self, name: &str) -> bool {
+        let mut actions = self.actions.iter();
+        actions.any(|it| matches!(it, Action::DropColumn(own) if own.text().eq_ignore_case(name)))
     }
 
     fn check_added(
@@ -178,16 +206,8 @@ impl Changes {
         key: &[Option<KeyPart>],
         primary: &TableVindex,
     ) -> Vec<UniqueCheck> {
-        let added = |part: &KeyPart| {
-            let items = self.actions.iter().flat_map(|action| match action {
-                Action::Add(items) => &items[..],
-                _ => &[],
-            });
-            let mut columns = items.filter_map(|it| it.column());
-            columns.find(|it| it.name.lowercase() == part.column)
-        };
         let parts = key.iter().flatten();
-        let mut new_columns = parts.clone().filter_map(added);
+        let mut new_columns = parts.clone().filter_map(|it| self.added_column(&it.column));
         if is_within_shard(parts.clone(), primary)
             || new_columns.clone().any(|it| it.starts_as_null)
         {
@@ -211,38 +231,55 @@ impl Changes {
             }
             values.push(value);
         }
-        Vec::from_iter([UniqueCheck::Search(values)].into_iter().chain(warning))
+        let columns = Vec::from_iter(key.iter().flatten().map(|it| it.column.clone()));
+        let named = new_unique_keys(self).find(|it| it.columns == columns);
+        let name = named.map_or_else(|| columns[0].clone(), |it| it.name);
+        Vec::from_iter(
+            [UniqueCheck::Search(name, values)]
+                .into_iter()
+                .chain(warning),
+        )
     }
 
-    fn check_converted(
-        &self,
-        facts: &TableFacts,
-        key: &UniqueKey,
-        primary: &TableVindex,
-    ) -> Option<UniqueCheck> {
+    /// The checks for a key that stays, but may lose a column or get other values.
+    fn check_kept(&self, facts: &TableFacts, key: &UniqueKey) -> Vec<UniqueCheck> {
+        let new_of = |it: &Column| self.redefinition(&it.name.to_lower_name());
         let is_converted = |it: &Column| {
             let still_unique = [KeyValue::of(it), KeyValue::identical(it)];
             self.value_after(facts, it)
                 .is_none_or(|it| !still_unique.contains(&it))
         };
-        let columns = key.columns.iter();
-        let columns = Vec::from_iter(columns.filter_map(|it| facts.column(&it.to_lower_name())));
-        // The column of a prefix or an expression is not known.
-        let is_affected = columns.iter().copied().any(is_converted)
-            || !key.is_plain && facts.columns.iter().any(is_converted);
-        if !is_affected || primary.columns.iter().all(|it| key.has(it)) {
-            return None;
+        let is_changed =
+            |it: &Column| is_converted(it) || new_of(it).is_some_and(|it| it.is_generated);
+        let left = key.columns.iter().filter(|it| !self.drops_column(it));
+        let left = Vec::from_iter(left.filter_map(|it| facts.column(&it.to_lower_name())));
+        // The columns that a prefix, an expression or a generated column uses are not known.
+        let is_derived = !key.is_plain || left.iter().any(|it| it.is_generated);
+        let is_unknown = is_derived && facts.columns.iter().any(is_changed)
+            || left
+                .iter()
+                .any(|it| new_of(it).is_some_and(|it| it.is_generated));
+        let is_narrowed = !left.is_empty() && left.len() < key.columns.len();
+        let required = left
+            .iter()
+            .filter(|it| it.is_nullable && new_of(it).is_some_and(|it| it.is_required));
+        let mut checks =
+            Vec::from_iter(required.map(|it| UniqueCheck::ReplacesNull(it.name.clone())));
+        if is_unknown || is_narrowed || left.iter().copied().any(is_converted) {
+            let values = left.iter().map(|it| self.value_after(facts, it));
+            checks.push(match values.collect() {
+                // Such a key is from an earlier release, and holds only within each shard.
+                _ if !key.is_plain => UniqueCheck::Warn(NOT_CONVERTED),
+                Some(values) if !is_unknown => UniqueCheck::Search(key.name.clone(), values),
+                _ => UniqueCheck::Refuse(format!(
+                    "the new values of unique key {} of {} cannot be checked for duplicates across shards beforehand; drop the \
+                     key in this statement, and add it again in a second one",
+                    key.name,
+                    facts.name()
+                )),
+            });
         }
-        let mut actions = self.actions.iter();
-        let may_be_dropped = actions.any(|action| match action {
-            Action::DropColumn(name) => key.has(&name.lowercase()),
-            other => *other == Action::DropKey,
-        });
-        let values = columns.iter().map(|it| self.value_after(facts, it));
-        Some(match values.collect() {
-            Some(values) if key.is_plain && !may_be_dropped => UniqueCheck::Search(values),
-            _ => UniqueCheck::Warn(NOT_CONVERTED),
-        })
+        checks
     }
 
     /// A value that is equal for two rows if the column will be. `None` if only the ALTER itself can tell.
@@ -266,6 +303,8 @@ impl Changes {
                 same.in_string(new, "binary")?
             }
             _ if keeps_values(old, new, default) => same,
+            // Members are mapped by their names.
+            "enum" | "set" if old.kind == ColumnKind::Named => same.in_collation(collation),
             "date" => same.cast("date", ""),
             "datetime" | "timestamp" => same.cast("datetime", &digits),
             "time" => same.cast("time", &digits),
@@ -275,7 +314,7 @@ impl Changes {
         })
     }
 
-    fn redefinition(&self, old_name: &str) -> Option<&ColumnDefinition> {
+    pub(super) fn redefinition(&self, old_name: &str) -> Option<&ColumnDefinition> {
         self.actions.iter().find_map(|action| match action {
             Action::Redefine(from, to) => {
                 (from.as_ref().unwrap_or(&to.name).lowercase() == old_name).then_some(&**to)
@@ -310,13 +349,15 @@ mod tests {
             .document
             .compile()
             .unwrap();
-        let primary = vschema.table(b"t").unwrap().primary().unwrap();
+        let entry = vschema.table(b"t").unwrap();
         let facts = TableFacts {
             columns: vec![
                 Column::of_type("id", "int", "int"),
                 Column::described("code", "varchar", "varchar(9)", "utf8mb4_bin", ""),
                 Column::of_type("made", "datetime", "datetime"),
                 Column::of_type("n", "int", "int"),
+                Column::of_type("one", "int", "int"),
+                Column::of_type("two", "int", "int"),
                 Column::of_type("price", "decimal", "decimal(9,2)"),
                 Column::described("name", "varchar", "varchar(9)", "latin1_swedish_ci", ""),
             ],
@@ -329,13 +370,17 @@ mod tests {
             ("b", "code"),
             ("c", "made"),
             ("d", "price"),
+            ("e", "one"),
+            ("e", "two"),
         ];
         let keys = Keys::of_rows(parts.map(|it| (it.0.to_owned(), it.1.to_owned())));
         let sql = format!("ALTER TABLE t {clauses}");
         let changes = Changes::read(sql.as_bytes(), &LexOptions::default());
-        let checks = changes.unique_checks(&facts, &keys, primary);
+        let checks = changes.unique_checks(&facts, &keys, entry);
         let shown = checks.into_iter().flat_map(|check| match check {
-            UniqueCheck::Search(key) => Vec::from_iter(key.into_iter().map(|it| it.sql)),
+            UniqueCheck::Refuse(_) => vec!["refused".to_owned()],
+            UniqueCheck::ReplacesNull(column) => vec![format!("NULL in {column}")],
+            UniqueCheck::Search(_, key) => Vec::from_iter(key.into_iter().map(|it| it.sql)),
             UniqueCheck::Warn(_) => vec!["warning".to_owned()],
         });
         let shown = Vec::from_iter(shown).join(" ").replace('`', "");
@@ -356,8 +401,12 @@ mod tests {
                 "LEAST(GREATEST(CAST(code AS decimal(65)), -128), 127)",
             ),
             ("MODIFY made DATE", "CAST(made AS date)"),
-            ("MODIFY made YEAR", "warning"),
-            ("MODIFY made DATE, DROP KEY c", "warning"),
+            ("MODIFY made YEAR", "refused"),
+            ("MODIFY made YEAR, DROP KEY c", ""),
+            ("DROP two", "one"),
+            ("DROP one, DROP two", ""),
+            ("MODIFY one INT AS (n) STORED", "refused"),
+            ("MODIFY one INT NOT NULL", "NULL in one"),
             (
                 "CHANGE n m BIGINT, ADD UNIQUE (m, code(2))",
                 "n LEFT(code, 2)",
@@ -381,7 +430,7 @@ mod tests {
             ("MODIFY price NUMERIC(9, 1)", "CAST(price AS decimal(9, 1))"),
             ("MODIFY price DEC", "CAST(price AS decimal(10, 0))"),
             ("MODIFY price FLOAT", "CAST(price AS float)"),
-            ("MODIFY price DOUBLE PRECISION(9, 1)", "warning"),
+            ("MODIFY price DOUBLE PRECISION(9, 1)", "refused"),
             ("MODIFY code VARBINARY(9)", ""),
             ("MODIFY name VARBINARY(9) UNIQUE", "CAST(name AS binary)"),
             ("MODIFY name VARCHAR(9) BYTE UNIQUE", "CAST(name AS binary)"),

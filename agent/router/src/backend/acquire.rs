@@ -179,6 +179,18 @@ enum Kept {
     Later,
 }
 
+/// Whether the request may read an insert id that has come from a sequence or another replica set.
+pub(super) fn lacks_insert_id(
+    worker: &Worker,
+    state: &State,
+    lease: &Lease,
+    request: &Request,
+) -> bool {
+    (request.traits.intersects(Traits::LAST_INSERT_ID)
+        || worker.catalog.programs_read_insert_id.get() && !request.only_ends)
+        && !lease.connection.insert_id.is_for(&state.common.insert_id)
+}
+
 async fn keep_lease(
     worker: &Worker,
     state: &mut State,
@@ -188,9 +200,7 @@ async fn keep_lease(
 ) -> Result<Kept, RouterError> {
     let in_transaction = state.is_in_transaction();
     let may_finish = in_transaction || finishes_lock(worker, state, &lease, resolution);
-    // The latest insert id may have come from a sequence or another replica set.
-    let lacks_id = request.traits.intersects(Traits::LAST_INSERT_ID)
-        && !lease.connection.insert_id.is_for(&state.common.insert_id);
+    let lacks_id = lacks_insert_id(worker, state, &lease, request);
     let (replica_set, schema) = match resolution {
         Resolution::Ready(place) if is_outdated(state, &lease, place, request) => {
             return Ok(Kept::No);

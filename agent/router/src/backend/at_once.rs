@@ -30,7 +30,8 @@ pub fn acquire(worker: &Worker, state: &mut State, request: &Request) -> Option<
     if let Some(lease) = &state.lease {
         let ends_there = request.only_ends && state.is_in_transaction() && lease.place.is_primary();
         let fits = (Rc::ptr_eq(&place, &lease.place) || ends_there)
-            && !is_outdated(state, lease, &place, request);
+            && !is_outdated(state, lease, &place, request)
+            && !super::acquire::lacks_insert_id(worker, state, lease, request);
         return state.lease.take_if(|_| fits);
     }
     if state.is_pinned() {

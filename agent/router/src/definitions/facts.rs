@@ -243,10 +243,10 @@ impl<'a> Inspector<'a> {
         entry: &CompiledTable,
     ) -> Result<Vec<UniqueCheck>, Failure> {
         let is_needed = facts.filled_shards.len() > 1 && changes.affects_unique_keys();
-        Ok(match entry.primary().filter(|_| is_needed) {
-            Some(primary) => changes.unique_checks(facts, &self.keys(&facts.name).await?, primary),
-            None => Vec::new(),
-        })
+        if !is_needed {
+            return Ok(Vec::new());
+        }
+        Ok(changes.unique_checks(facts, &self.keys(&facts.name).await?, entry))
     }
 
     pub async fn keys(&self, table: &[u8]) -> Result<Keys, Failure> {

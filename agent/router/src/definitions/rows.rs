@@ -113,7 +113,14 @@ impl Inspector<'_> {
         }
         for check in self.unique_checks(&changes, &facts, entry).await? {
             let key = match check {
-                UniqueCheck::Search(key) => key,
+                UniqueCheck::Search(_, key) => key,
+                UniqueCheck::Refuse(text) => return Err(refusal(text)),
+                // The statement runs in the server's own mode.
+                UniqueCheck::ReplacesNull(column) => {
+                    self.check_nulls(&facts, &column, "@@sql_mode NOT LIKE '%STRICT%'")
+                        .await?;
+                    continue;
+                }
                 UniqueCheck::Warn(text) => {
                     warnings.push(text.to_owned());
                     continue;
@@ -131,6 +138,26 @@ impl Inspector<'_> {
             }
         }
         Ok(warnings)
+    }
+
+    /// Refuses to make a column of a unique key NOT NULL if it has NULL, and `is_lenient`, a condition in SQL, holds.
+    pub async fn check_nulls(
+        &self,
+        facts: &TableFacts,
+        column: &str,
+        is_lenient: &str,
+    ) -> Result<(), Failure> {
+        let condition = format!(
+            "{is_lenient} AND {} IS NULL",
+            vt_sql::splice::quoted_name(column)
+        );
+        if !self.has_row(facts, &condition).await? {
+            return Ok(());
+        }
+        Err(refusal(format!(
+            "without a strict sql_mode, each NULL in {}.{column} would become the same value, which may break a unique key across shards; UPDATE those rows first",
+            facts.name()
+        )))
     }
 
     /// Refuses an ALTER for which MySQL would look for the parents of rows in their own shard only. It does so for a

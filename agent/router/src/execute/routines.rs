@@ -120,7 +120,20 @@ impl Executor<'_> {
         };
         let has_variable = reach.uses.has_user_variable || Uses::of(sql).has_user_variable;
         self.check_replica_set(shard, has_variable, reach.uses.may_end_transaction)?;
+        self.context.may_set_insert_id =
+            is_call && (!reach.uses.inserted.is_empty() || reach.uses.has_insert_id);
         Ok(Some(Part::new(shard.set, shard.schema.clone(), text)))
+    }
+
+    /// Asks the session's connection for LAST_INSERT_ID(), so that other replica sets can be given the value.
+    pub(super) async fn read_insert_id(&mut self) -> Result<(), Failure> {
+        let question = self.here("SELECT CAST(LAST_INSERT_ID() AS BINARY) LIMIT 1");
+        let row = self.result_of(&question).await?.rows.pop();
+        let value = row.and_then(|mut it| String::from_utf8(it.pop()??).ok()?.parse().ok());
+        if let Some((lease, value)) = self.state.lease.as_ref().zip(value) {
+            lease.connection.insert_id.tell(value);
+        }
+        Ok(())
     }
 
     /// Refuses a routine that would miss the session's variables, or end only a part of its transaction.
@@ -197,6 +210,13 @@ impl Executor<'_> {
         }
         let inspector = Inspector::new(self.own_account(), keyspace)?;
         let programs = inspector.programs().await?;
+        if programs
+            .all
+            .iter()
+            .any(|it| Uses::of(&it.body).has_insert_id)
+        {
+            self.worker.catalog.programs_read_insert_id.set(true);
+        }
         Ok(Rc::clone(known.get_or_init(|| Rc::new(sorted(programs)))))
     }
 }

@@ -11,14 +11,17 @@ use std::rc::Rc;
 pub struct LastInsertId {
     value: Cell<u64>,
     changes: Cell<u64>,
+    /// No response has told the latest value.
+    is_unknown: Cell<bool>,
 }
 
 impl LastInsertId {
     #[must_use]
     pub fn new(value: u64) -> Rc<Self> {
-        let changes = Cell::default();
-        let value = Cell::new(value);
-        Rc::new(Self { value, changes })
+        Rc::new(Self {
+            value: Cell::new(value),
+            ..Self::default()
+        })
     }
 
     #[must_use]
@@ -31,6 +34,7 @@ impl LastInsertId {
         if told != 0 {
             self.value.set(told);
         }
+        self.is_unknown.set(told == 0);
         let change = self.changes.get() + 1;
         self.changes.set(change);
         InsertId::Changed {
@@ -70,12 +74,20 @@ impl InsertId {
         }
     }
 
+    /// Whether only this connection knows its session's value.
+    #[must_use]
+    pub fn is_unread(&self) -> bool {
+        matches!(self, Self::Changed { session, .. } if session.is_unknown.get())
+            && self.is_newest()
+    }
+
     /// Passes the value read from the connection to its session, unless the id has since changed elsewhere.
     pub fn tell(&self, value: u64) {
         if let Self::Changed { session, .. } = self
             && self.is_newest()
         {
             session.value.set(value);
+            session.is_unknown.set(false);
         }
     }
 }

@@ -33,6 +33,9 @@ impl Session {
         catalog: &StatementCatalog,
         sql: &[u8],
     ) -> Option<(Target, Vec<u8>)> {
+        if self.state.has_unread_insert_id() {
+            return None;
+        }
         let mut text = lend_buffer();
         let Some(target) = self
             .worker

@@ -34,8 +34,8 @@ const BEGIN_UNCOMMITTED: [&[u8]; 2] = [
     b"START TRANSACTION",
 ];
 
-/// MySQL's errors for a missing privilege and a missing table.
-const WITHOUT_RECEIPTS: [ErrorCode; 2] = [1142, 1146];
+/// MySQL's errors for a missing privilege, schema and table.
+const WITHOUT_RECEIPTS: [ErrorCode; 3] = [1142, 1049, 1146];
 
 #[derive(Default)]
 pub(super) struct Joining {

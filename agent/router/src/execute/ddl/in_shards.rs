@@ -27,10 +27,11 @@ impl DdlRun<'_, '_> {
         let mut count = ddl.statements.len() - order.len();
         let mut changed = ddl.tables.iter().flat_map(|it| &it.changes.tables);
         let is_copied = changed.any(|it| ddl.copied.contains(it));
+        let swaps_rows = ddl.tables.iter().any(|it| it.changes.swaps_rows());
         let (mut affected_rows, mut left) = (0, &order[..]);
         while let Some(&first) = left.first() {
             let together = match defined {
-                Some(_) if ddl.patience.is_none() => {
+                Some(_) if ddl.patience.is_none() && !swaps_rows => {
                     left.iter().take_while(|it| **it != 0).count().max(1)
                 }
                 _ => 1,
@@ -55,6 +56,9 @@ impl DdlRun<'_, '_> {
                     }
                 }
             }
+            if failed.is_some() && swaps_rows {
+                count -= self.swap_back(&order[..order.len() - left.len()]).await?;
+            }
             match failed {
                 None => left = &left[together..],
                 Some((_, answer)) if count == 0 => {
@@ -73,6 +77,16 @@ impl DdlRun<'_, '_> {
             answer: known.unwrap_or_default(),
             changes: None,
         }))
+    }
+
+    /// Runs EXCHANGE PARTITION once more in these shards. Returns in how many that has succeeded.
+    async fn swap_back(&mut self, shards: &[usize]) -> Result<usize, Failure> {
+        let outcomes = self.run_in(shards).await?;
+        Ok(outcomes
+            .iter()
+            .flatten()
+            .filter(|it| it.0.error.is_none())
+            .count())
     }
 
     /// Runs the DDL in these shards, one at a time on each replica set. After a failure, no further shard begins.

@@ -75,6 +75,12 @@ impl KeyValidator<'_, '_, '_> {
                 return Ok(None);
             }
             skips_checks |= spans(key);
+            if spans(key)
+                && changes.fills_key(&key.columns)
+                && !inspector.facts(name).await?.filled_shards.is_empty()
+            {
+                changes.check_reversible().map_err(Refusal::Definition)?;
+            }
             if !entry(vschema, &key.child).waives(&key.name)
                 && self.finds_orphan_at_once(key, [&child, &parent]).await?
             {
@@ -90,7 +96,12 @@ impl KeyValidator<'_, '_, '_> {
                 return Err(Refusal::NoParent(key.describe(&self.run.ddl.keyspace)).into());
             }
         }
-        let skips_checks = skips_checks && are_on;
+        let mut skips_checks = skips_checks && are_on;
+        if skips_checks && changes.sets_types() {
+            let facts = self.run.inspector()?.columns(name).await?;
+            // With its checks on, MySQL refuses this before it looks for a parent.
+            skips_checks = !changes.converts_key_column(&facts, &keys);
+        }
         Ok(Some(KeysBefore { keys, skips_checks }))
     }
 
@@ -131,7 +142,7 @@ impl KeyValidator<'_, '_, '_> {
         }
     }
 
-    /// Checks all rows against the keys that the statement has added, and drops those again if one does not hold.
+    /// Checks all rows against the keys that the statement has added, and drops all that it has added if one does not hold.
     pub(super) async fn after(
         &mut self,
         changes: &Changes,
@@ -162,15 +173,13 @@ impl KeyValidator<'_, '_, '_> {
         // A key that was not checked must not stay, be it only because the client has killed the statement.
         self.run.executor.state.stop_interrupts();
         self.run.end_reads().await?;
-        let unique = unique
+        let unique = Vec::from_iter(unique.iter().map(|it| it.name.as_str()));
+        let foreign = keys
+            .foreign
             .iter()
-            .filter(|it| before.keys.unique.iter().all(|old| old.name != it.name));
-        let foreign = foreign
-            .iter()
-            .filter(|it| before.keys.foreign.iter().all(|old| old.name != it.name));
-        let drops = unique.map(|it| format!("DROP INDEX {}", quoted_name(&it.name)));
-        let drops =
-            drops.chain(foreign.map(|it| format!("DROP FOREIGN KEY {}", quoted_name(&it.name))));
+            .filter(|it| !before.keys.foreign.contains(it));
+        let drops = foreign.map(|it| format!("DROP FOREIGN KEY {}", quoted_name(&it.name)));
+        let drops = drops.chain(changes.undo_clauses(&unique));
         let sql = format!(
             "ALTER TABLE {} {}",
             self.table(&facts.name()),

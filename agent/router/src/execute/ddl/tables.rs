@@ -237,9 +237,29 @@ impl<'a> DdlRun<'_, 'a> {
                 .await?
             {
                 match check {
-                    UniqueCheck::Search(key) => total.add(self.check_unique(facts, &key).await?),
+                    UniqueCheck::Search(name, key) => {
+                        total.add(self.check_unique(facts, &name, &key).await?)
+                    }
+                    UniqueCheck::Refuse(text) => return Err(Refusal::Definition(text).into()),
+                    UniqueCheck::ReplacesNull(column) => {
+                        let question = ServerStatement {
+                            target: self.ddl.statements[0].target.clone(),
+                            sql: b"SELECT 1 FROM DUAL WHERE @@sql_mode NOT LIKE '%STRICT%' LIMIT 1"
+                                .to_vec(),
+                        };
+                        if !self.executor.result_of(&question).await?.rows.is_empty() {
+                            self.inspector()?
+                                .check_nulls(facts, &column, "TRUE")
+                                .await?;
+                        }
+                    }
                     // All rows are checked against a new key afterwards.
-                    UniqueCheck::Warn(text) if text == ddl::NOT_CHECKED => {}
+                    UniqueCheck::Warn(text) if text == ddl::NOT_CHECKED => {
+                        tables
+                            .changes
+                            .check_reversible()
+                            .map_err(Refusal::Definition)?;
+                    }
                     UniqueCheck::Warn(text) => total.add(warning(text)),
                 }
             }
@@ -298,6 +318,7 @@ impl<'a> DdlRun<'_, 'a> {
     async fn check_unique(
         &mut self,
         facts: &TableFacts,
+        name: &str,
         key: &[KeyValue],
     ) -> Result<Changes, Failure> {
         let parts = Vec::from_iter(key.iter().map(|it| it.sql.as_str()));
@@ -322,10 +343,9 @@ impl<'a> DdlRun<'_, 'a> {
                     DUPLICATE_ENTRY,
                     b"23000",
                     format!(
-                        "Duplicate entry '{:.64}' for key '{}.{}'",
+                        "Duplicate entry '{:.64}' for key '{}.{name}'",
                         values.join("-"),
                         facts.name(),
-                        names[0]
                     ),
                 )))
             }

@@ -54,6 +54,8 @@ impl DdlRun<'_, '_> {
                 state: self.executor.state.fork(),
                 target: worker.catalog.target(shard)?,
             };
+            // The ids that the copy stores must not reach the session.
+            connection.state.common.insert_id = Default::default();
             let tried = self.try_in(&mut connection, trial, facts, shard).await;
             settle::release(worker, &mut connection.state);
             self.executor.state.check_interrupt()?;
@@ -108,6 +110,7 @@ impl DdlRun<'_, '_> {
         let error = connection.run(&statements.alter).await?;
         let error = match error.as_ref().map(RouterError::code) {
             None | Some(TABLE_FULL) => return Ok(None),
+            Some(TRUNCATED) if statements.has_fulltext_index => error,
             Some(TRUNCATED) if trial.is_in_place => Some(RouterError::of_server(
                 INVALID_NULL,
                 b"22004",
