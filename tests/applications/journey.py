@@ -51,6 +51,7 @@ class Journey:
             self.use(1)
         with self.phase("shard and move"):
             self.shard()
+            self.keep_indexes()
         with self.phase("use sharded"):
             self.use(2)
         with self.phase("upgrade"):
@@ -118,6 +119,15 @@ class Journey:
         self.rehearse()
         workflow.switch_and_complete()
         self.stage.move(f"{self.name}/80-c0 {self.name}/c0-", SECOND).switch_and_complete()
+
+    def keep_indexes(self) -> None:
+        """MySQL replaces an index that it has made for a foreign key when the key is added again, but not in a copy of the table,
+        such as a shard or a restored dump. Renaming an index to itself makes the plain server's like those."""
+        with self.plain.session() as plain:
+            for table, index in plain.rows(
+                "SELECT DISTINCT table_name, index_name FROM information_schema.statistics WHERE table_schema = DATABASE() AND non_unique"
+            ):
+                plain.run(f"ALTER TABLE {quoted(table)} RENAME INDEX {quoted(index)} TO {quoted(index)}")
 
     def rehearse(self) -> None:
         """Other answers are no failure here: applications send LIMIT without ORDER BY. The next turn shows whether they matter."""

@@ -16,7 +16,14 @@ from pathlib import Path
 
 import pymysql
 
-from . import commit_times, key_times, move_times, real_schemas, scenarios, sharded_schemas
+from . import (
+    commit_times,
+    key_times,
+    move_times,
+    real_schemas,
+    scenarios,
+    sharded_schemas,
+)
 from .cluster import Cluster
 from .expect import Failure, NotPlayed
 from .stage import SCENARIOS, Scenario, Stage

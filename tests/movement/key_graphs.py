@@ -102,14 +102,14 @@ class Graph:
         rows = ", ".join(self.row() for _ in range(dice.choice([1, 1, 1, 2, 4])))
         column = dice.choice(["note", "note", "name", "b"])
         value = dice.choice([f"VALUES({column})", self.value(column)])
+        ending = f"WHERE id < {IDS} ORDER BY id LIMIT 3"
         return dice.choices(
             [
                 f"INSERT INTO {table.name} VALUES {rows}",
                 f"INSERT IGNORE INTO {table.name} VALUES {rows}",
                 f"INSERT INTO {table.name} VALUES {rows} ON DUPLICATE KEY UPDATE {column} = {value}",
                 f"REPLACE INTO {table.name} VALUES {self.row()}",
-                f"INSERT IGNORE INTO {table.name} SELECT id + 1, owner, name, a, b, note FROM {dice.choice(self.tables).name} "
-                f"WHERE id < {IDS} ORDER BY id LIMIT 3",
+                f"INSERT IGNORE INTO {table.name} SELECT id + 1, owner, name, a, b, note FROM {dice.choice(self.tables).name} {ending}",
             ],
             [4, 6, 2, 1, 1],
         )[0]

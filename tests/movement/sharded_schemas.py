@@ -10,17 +10,19 @@ from pathlib import Path
 
 import pymysql
 
-from .cluster import SECOND, USER, Cluster
+from .cluster import SECOND, USER, VTCTL_SECONDS_MAX, Cluster
 from .copies import plain_server
 from .expect import Failure, equal, same_rows
 from .names import quoted
-from .real_schemas import PLAIN_SETTINGS, ROWS, Application, value
+from .real_schemas import PLAIN_SETTINGS, ROWS, SESSION, Application, value
 from .session import Session
 from .stage import Stage
 from .workflow import Workflow
 
 BROKEN_KEY, UNSUPPORTED = {1062, 1451, 1452, 1761, 1762}, 1235
 WRITES = 400
+# Magento's four shards have 1,400 tables, which take minutes to create.
+PATIENT = f"--timeout={VTCTL_SECONDS_MAX - 10}"
 SUGGEST_OPTIONS = os.environ.get("MOVEMENT_SUGGEST", "").split()
 
 
@@ -61,6 +63,11 @@ def record(application: Application, file: Path) -> None:
         recording.result()
 
 
+def carry_out(workflow: Workflow) -> None:
+    workflow.options = (PATIENT,)
+    workflow.switch_and_complete()
+
+
 def shard(application: Application) -> dict[str, dict]:
     """Returns the vschema's entries."""
     stage, name = application.stage, application.name
@@ -69,12 +76,12 @@ def shard(application: Application) -> dict[str, dict]:
     best = stage.cluster.vtctl("vschema", "suggest", name, *options, *SUGGEST_OPTIONS, variables={"VT_PASSWORD": stage.cluster.password})[0]
     print("".join(f"    {it}\n" for it in best["report"]["hints"] if "cannot be sharded" in it), end="")
     stage.cluster.vtctl("keyspace", "shard", name, "--shards=4", "--vschema=-", "--no-wait", stdin=json.dumps(best["vschema"]))
-    Workflow(stage.cluster, name).switch_and_complete()
+    carry_out(Workflow(stage.cluster, name))
     # The first shard has the tables that are not spread, and their programs. It is split, and is among those that move.
     split = stage.cluster.vtctl("shard", "split", f"{name}/-40", "--postpone", "--no-wait")
     for command in ("switch", "complete"):
-        stage.cluster.vtctl("workflow", command, str(split["id"]))
-    stage.move(f"{name}/-20 {name}/20-40 {name}/40-80", SECOND).switch_and_complete()
+        stage.cluster.vtctl("workflow", command, str(split["id"]), PATIENT)
+    carry_out(stage.move(f"{name}/-20 {name}/20-40 {name}/40-80", SECOND))
     return best["vschema"]["tables"]
 
 
@@ -85,6 +92,9 @@ def play_schema(stage: Stage, socket: str, file: Path) -> str:
         application.run(application.insertion(table, list(range(1, ROWS + 1))))
     application.run("SET foreign_key_checks = 1")
     entries = shard(application)
+    # A session that has stopped its clock keeps its server connection, and loses it when the first shard moves.
+    application.session = stage.application(application.name)
+    application.session.run(SESSION)
     compare(application)
     same_rows(application.session.rows("SHOW FULL TABLES"), application.plain.rows("SHOW FULL TABLES"), "the tables and views")
     for table in application.dice.choices(application.tables, k=WRITES):
@@ -104,5 +114,5 @@ def play(cluster: Cluster, files: list[Path]) -> bool:
                     print(f"{file.name}: {play_schema(stage, socket, file)}", flush=True)
             except (Failure, pymysql.MySQLError) as failure:
                 is_right = False
-                print(f"{file.name}: FAILED: {str(failure):.1500}", flush=True)
+                print(f"{file.name}: FAILED: {failure!s:.1500}", flush=True)
     return is_right

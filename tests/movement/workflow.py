@@ -17,6 +17,8 @@ class Workflow:
         self.replica_sets = replica_sets
         self.id: int = shown["id"]
         self.keyspace: str = shown["keyspace"]
+        # For every command.
+        self.options: tuple[str, ...] = ()
         self.is_sharding = shown["statement"] is None
         self.control = f"vitrail$w{self.id}"
         self.parked_old = f"{self.control}$old0"
@@ -24,7 +26,7 @@ class Workflow:
         self.copies = shard_schemas(self.keyspace) if self.is_sharding else [f"{self.control}$new0"]
 
     def do(self, command: str, *arguments: str) -> dict[str, Any]:
-        return self.cluster.vtctl("workflow", command, str(self.id), *arguments)
+        return self.cluster.vtctl("workflow", command, str(self.id), *arguments, *self.options)
 
     def show(self) -> dict[str, Any]:
         return self.do("show")

@@ -89,7 +89,11 @@ async fn run_in_turn<S: Servers>(
             _ => None,
         }));
         if parts.len() < 2 {
+            let before = total.affected_rows;
             run_step(servers, step, counting.of(step), total).await?;
+            if step.may_be_skipped && total.affected_rows == before {
+                break;
+            }
             steps = &steps[1..];
             continue;
         }

@@ -331,3 +331,24 @@ def a_client_is_told_the_ids_that_one_server_would_report(stage: Stage) -> None:
             equal(pair.session.insert(sql), pair.plain.insert(sql), "the reported id")
             pair.same("SELECT LAST_INSERT_ID()")
     cases.finish()
+
+
+@scenario(316)
+def a_row_that_refers_to_itself_is_its_own_child(stage: Stage) -> None:
+    table = "CREATE TABLE node (id INT PRIMARY KEY, owner INT NOT NULL, up INT, CONSTRAINT of_node FOREIGN KEY (up) REFERENCES node (id))"
+    pair = Pair(stage, vschema_of(node=("owner", "hash")), table, "INSERT INTO node VALUES (5, 1, 5)")
+    for sql in ("UPDATE node SET up = NULL, id = 6", "UPDATE node SET up = 6, id = 6", "DELETE FROM node", "DELETE IGNORE FROM node"):
+        pair.same(f"{sql} WHERE id = 5", "TABLE node")
+    pair.same("UPDATE node SET up = NULL", "DELETE FROM node", "ALTER TABLE node DROP FOREIGN KEY of_node, ADD name INT UNIQUE")
+    pair.same("ALTER TABLE node ADD FOREIGN KEY (up) REFERENCES node (id) ON DELETE CASCADE", "INSERT INTO node VALUES (1, 1, NULL, 1), (2, 4, 1, 2)")
+    pair.same("REPLACE INTO node VALUES (1, 1, NULL, 2)", "TABLE node")
+
+
+@scenario(317)
+def a_row_that_ignore_skips_leaves_no_lookup_entry(stage: Stage) -> None:
+    for kind in ("lookup_unique", "consistent_lookup_unique"):
+        table = "CREATE TABLE t (id INT PRIMARY KEY, member_id INT NOT NULL, name CHAR(3) UNIQUE, CHECK (id > 0), FOREIGN KEY (member_id) REFERENCES member (id))"
+        pair = Pair(stage, vschema_of(member=("id", "hash"), t=("member_id", "hash")), MEMBER, table, ROWS[0])
+        pair.session.run(f"ALTER VSCHEMA ON t ADD VINDEX names(name) USING {kind}")
+        pair.same("INSERT IGNORE INTO t VALUES (1, 99, 'ann'), (2, 2, 'bob'), (-3, 3, 'cy')", "INSERT INTO t VALUES (4, 4, 'ann'), (5, 5, 'cy')")
+        pair.same(*(f"SELECT * FROM t WHERE name = '{it}'" for it in ("ann", "bob", "cy")))

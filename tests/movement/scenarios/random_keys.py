@@ -9,20 +9,21 @@ from concurrent.futures import ThreadPoolExecutor
 import pymysql
 
 from ..cluster import MAIN
-from ..expect import equal, expect, same_rows
+from ..expect import Failure, equal, expect, same_rows
 from ..key_graphs import Graph
 from ..session import Session
 from ..stage import Stage, scenario
 
 STATEMENTS = int(os.environ.get("KEY_STATEMENTS", "3000"))
-STATEMENTS_PER_GRAPH = 500
+STATEMENTS_PER_GRAPH = 1000
 # One graph alone mostly waits for answers.
-GRAPHS_AT_ONCE, GRAPHS_PER_REPORT = 3, 12
+GRAPHS_AT_ONCE, GRAPHS_PER_REPORT = 3, 10
 # Each statement's outcome is compared, but all rows only after so many. 1 finds the statement that has caused a difference.
 COMPARE_EVERY = int(os.environ.get("KEY_COMPARE_EVERY", "10"))
 # If a statement breaks several keys, which error comes first depends on MySQL's order of indexes.
 BROKEN_KEY = {1062, 1451, 1452, 1761, 1762}
 UNSUPPORTED, LOCK_WAIT, DEADLOCK = 1235, 1205, 1213
+FAILED_GRAPHS = "failed graphs"
 
 
 def seeds() -> range:
@@ -84,6 +85,7 @@ def play_graph(stage: Stage, seed: int) -> Counter[str]:
             wanted = outcome(plain, sql)
             equal(found[: 2 - is_ddl], wanted[: 2 - is_ddl], subject)
             counts[found[0]] += 1
+            counts["of these were DDL"] += is_ddl
             if is_ddl and found[0] == "changed":
                 graph.replace(table)
         if number % COMPARE_EVERY == 0:
@@ -113,16 +115,21 @@ def check_keys(graph: Graph, session: Session, seed: int) -> None:
 @scenario(292, own_cluster=(2, 2))
 def random_keys_over_shards_act_as_on_one_server(stage: Stage) -> None:
     def play(seed: int) -> Counter[str]:
-        with Stage(stage.cluster) as own:
-            return play_graph(own, seed)
+        try:
+            with Stage(stage.cluster) as own:
+                return play_graph(own, seed)
+        except (Failure, pymysql.MySQLError) as failure:
+            print(f"    seed {seed} FAILED: {failure}", flush=True)
+            return Counter([FAILED_GRAPHS])
 
     counts: Counter[str] = Counter()
     with ThreadPoolExecutor(GRAPHS_AT_ONCE) as pool:
         for done, its_counts in enumerate(pool.map(play, seeds()), 1):
             counts += its_counts
             if done % GRAPHS_PER_REPORT == 0:
-                print(f"    {done * STATEMENTS_PER_GRAPH} statements agree", flush=True)
+                print(f"    {done} graphs, of which {counts[FAILED_GRAPHS]} have failed", flush=True)
     print("".join(f"    {count} {what}\n" for what, count in counts.most_common()), end="", flush=True)
+    equal(counts[FAILED_GRAPHS], 0, FAILED_GRAPHS)
     expect(counts["changed"] and counts["broken key"], "statements must both succeed and fail")
     stage.cluster.heal()
     expect(stage.cluster.is_intact(), "all replicas must have applied the writes")

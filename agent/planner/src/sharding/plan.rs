@@ -209,6 +209,8 @@ pub struct WriteStep {
     pub inserts_one: bool,
     /// Whether the step is an INSERT that only validates its row and fires its triggers, and then meets a duplicate.
     pub meets_duplicate: bool,
+    /// Whether the step is an INSERT IGNORE of one row, and the later steps are left out if MySQL skips that row.
+    pub may_be_skipped: bool,
     /// Whether the step inserts one row that may conflict in a key whose values only the server knows. The planner
     /// could not follow what MySQL then does to the other row, so the statement is refused.
     pub must_insert: bool,
@@ -226,6 +228,7 @@ impl WriteStep {
             twice: false,
             inserts_one: false,
             meets_duplicate: false,
+            may_be_skipped: false,
             must_insert: false,
             insert_id: None,
             key_name: None,

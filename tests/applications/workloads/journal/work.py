@@ -21,6 +21,7 @@ from wagtail.models import (
     PageSubscription,
     Site,
 )
+from wagtail.users.models import UserProfile
 
 from . import models
 from .models import IS_UPGRADED, Article
@@ -42,7 +43,11 @@ def text(client: Client, path: str) -> str:
     answer = client.get(f"/admin/{path}")
     if answer.status_code != 200:
         raise RuntimeError(f"{path}: status {answer.status_code}")
-    return " ".join(BeautifulSoup(answer.content, "html.parser").find("main").get_text(" ").split())
+    main = BeautifulSoup(answer.content, "html.parser").find("main")
+    # The choices of these filters come from queries without ORDER BY.
+    for choices in main.select("div#id_owner, div#id_edited_by"):
+        choices.string = " ".join(sorted(choices.stripped_strings))
+    return " ".join(main.get_text(" ").split())
 
 
 def refused(write: Callable[[], object]) -> int:
@@ -74,6 +79,8 @@ class Turn:
     def log_in(self, name: str, *groups: str) -> int:
         # The list of users is sorted by last name.
         user = User.objects.create_user(name, f"{name}@example.org", "oak-and-ash", last_name=name, is_superuser=not groups)
+        # Wagtail would create profiles in the order of a query without ORDER BY.
+        UserProfile.get_for_user(user)
         user.groups.set(Group.objects.filter(name__in=groups).order_by("id"))
         self.clients[name] = Client()
         post(self.clients[name], "login/", username=name, password="oak-and-ash")

@@ -153,7 +153,11 @@ impl<'a> Duties<'a> {
         let unique = self.unique.iter().flat_map(|it| &it.columns);
         let own = self.parents.iter().flat_map(|it| &it.columns);
         let referenced = self.children.iter().flat_map(|it| &it.parent_columns);
-        unique.chain(own).chain(referenced)
+        let to_itself = self.children.iter().filter(|it| it.child == it.parent);
+        unique
+            .chain(own)
+            .chain(referenced)
+            .chain(to_itself.flat_map(|it| &it.columns))
     }
 }
 

@@ -140,7 +140,13 @@ pub fn conflicts(insert: &Insert<'_, '_>, given: &mut InsertRows<'_>) -> PassRes
         Kind::Fails | Kind::Yields => planned(Route::Steps(skipped_row::steps(insert, first)?)),
         Kind::Takes => {
             let table = qualified(insert.table.keyspace.name, &insert.table.name);
-            let condition = conflicts.condition(insert);
+            // MySQL deletes one row after the other, and the cascades of one may take the next along, uncounted.
+            let has_children = !table::keys(statement, insert.table)?.referencing.is_empty();
+            let condition = if has_children && conflicts.rows.len() > 1 {
+                identity::condition(&first.key, &[], &[&first.values])
+            } else {
+                conflicts.condition(insert)
+            };
             let sql = [b"DELETE FROM ", &table[..], b" WHERE ", &condition].concat();
             let steps = [sql, statement.sql.to_vec()];
             let steps = steps.map(|it| WriteStep::new(StepKind::Statement(it), true));

@@ -11,7 +11,7 @@ use crate::sharding::context::Statement;
 use crate::sharding::dml::insert::{Insert, with_steps};
 use crate::sharding::dml::insert_rows::{Duplicates, InsertRows, Row};
 use crate::sharding::dml::{computed_values, keyspace_ids};
-use crate::sharding::plan::Route;
+use crate::sharding::plan::{Route, StepKind, WriteStep};
 use crate::sharding::refusal::{Refusal, construct};
 use crate::sharding::select::target::Target;
 use crate::sharding::sql::literal::Key;
@@ -138,13 +138,29 @@ pub fn by_rows(insert: &Insert<'_, '_>, given: &mut InsertRows<'_>) -> PassResul
         Duplicates::UpdatedInShard => Vec::new(),
         _ => lookup_writes::inserted(insert, given, &ids)?,
     };
+    let has_lookups = !lookups.is_empty();
     let route = with_steps(lookups, parts);
-    if given.duplicates != Duplicates::NoneSoFar {
-        return planned(route);
+    match given.duplicates {
+        Duplicates::NoneSoFar => {
+            let mut steps = route.into_steps()?;
+            for step in &mut steps {
+                step.inserts_one = step.counts;
+            }
+            planned(Route::Steps(steps))
+        }
+        Duplicates::LeftToShard if has_lookups && insert.ignores() => {
+            planned(Route::Steps(row_before_entries(route.into_steps()?)))
+        }
+        _ => planned(route),
     }
-    let mut steps = route.into_steps()?;
+}
+
+/// IGNORE also skips a row that breaks a foreign key or a check, and then its lookup entries must not be stored. Those of
+/// a consistent lookup still come first: without a row they do no harm.
+fn row_before_entries(mut steps: Vec<WriteStep>) -> Vec<WriteStep> {
+    steps.sort_by_key(|it| matches!(it.what, StepKind::Statement(_)));
     for step in &mut steps {
-        step.inserts_one = step.counts;
+        step.may_be_skipped = step.counts;
     }
-    planned(Route::Steps(steps))
+    steps
 }

@@ -1,7 +1,7 @@
 //! UPDATE and DELETE that touch keys which span shards. A locking query finds the rows, they are changed by key, and
 //! further steps then check the keys and run their cascades.
 
-use vt_sql::IgnoreCase;
+use vt_sql::{IgnoreCase, value::is_null};
 
 use super::lookup_writes;
 use super::pass::{PassOutcome::Unchanged, PassResult, nested_writes, planned};
@@ -88,7 +88,9 @@ fn first_error(
 ) -> Result<Option<Refusal>, Refusal> {
     for step in steps.iter().filter(|_| ignores) {
         match &step.what {
-            StepKind::Fail(error @ Refusal::NoParent(_)) => return Ok(Some(error.clone())),
+            StepKind::Fail(error @ (Refusal::NoParent(_) | Refusal::HasChildren(_))) => {
+                return Ok(Some(error.clone()));
+            }
             StepKind::Forbid(it)
                 if matches!(it.1, Refusal::HasChildren(_))
                     && !statement.questions.rows(it.0.clone())?.is_empty() =>
@@ -190,11 +192,7 @@ impl KeyedChange<'_, '_> {
         for key in &duties.children {
             let (names, mut lost) = (&key.parent_columns, Vec::new());
             for (index, row) in self.rows.iter().enumerate() {
-                let old = |name: &String| {
-                    let place = self.columns.iter().position(|it| it.eq_ignore_case(name))?;
-                    row.more.get(place).cloned()
-                };
-                let old = names.iter().filter_map(old).collect();
+                let old = self.old_values(row, names);
                 let new = match self.new.rows.get(index) {
                     None => Vec::new(),
                     Some(new)
@@ -206,11 +204,28 @@ impl KeyedChange<'_, '_> {
                     }
                     Some(new) => self.new_values(new, &key.name, names)?,
                 };
+                // InnoDB looks for children before it changes the row, which a later search would no longer find.
+                if key.child == key.parent
+                    && self.event.in_children(key).is_none()
+                    && !old.iter().any(|it| is_null(it))
+                    && old == self.old_values(row, &key.columns)
+                {
+                    let error = Refusal::HasChildren(key.describe(self.new.table.keyspace.name));
+                    steps.push(WriteStep::new(StepKind::Fail(error), false));
+                }
                 lost.push(LostValues { old, new });
             }
             steps.extend(children::steps(&self.new.table, key, self.event, lost)?);
         }
         Ok(steps)
+    }
+
+    fn old_values(&self, row: &MatchedRow<'_>, names: &[String]) -> Vec<Vec<u8>> {
+        let value = |name: &String| {
+            let place = self.columns.iter().position(|it| it.eq_ignore_case(name))?;
+            row.more.get(place).cloned()
+        };
+        names.iter().filter_map(value).collect()
     }
 
     fn new_values(
