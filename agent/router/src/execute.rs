@@ -58,6 +58,7 @@ pub use self::vexplain::Explainer;
 use super::Shared;
 use super::analysis::Analysis;
 use super::backend::diagnostics::Diagnostics;
+use super::backend::settle::has_unread_insert_id;
 use super::backend::sink::Goal;
 use super::backend::{Failure, Request, Target, Worker};
 use super::catalog::{Names, Origins, StatementCatalog};
@@ -212,8 +213,8 @@ impl Executor<'_> {
         is_binary: bool,
         sequence: u8,
     ) -> Result<Reply, Failure> {
-        if self.state.has_unread_insert_id() && !analysis.traits.intersects(Traits::ASKS_BACK) {
-            Box::pin(self.read_insert_id()).await?;
+        if has_unread_insert_id(self.state) && !analysis.traits.intersects(Traits::ASKS_BACK) {
+            Box::pin(routines::RoutinePlanner { executor: self }.read_insert_id()).await?;
         }
         self.context.names = catalog.names();
         self.context.only_reads = analysis.is_read_only;

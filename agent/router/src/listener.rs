@@ -23,13 +23,9 @@ use super::net::polled::Polled;
 use super::net::proxy::{NoHeader, read_header};
 use super::net::socket::{Channel, Socket};
 use super::observe::deadlocks;
-use super::observe::digests::ThreadDigests;
-use super::observe::metrics::Metrics;
 use super::observe::processlist::Kill;
-use super::observe::spans::Sampler;
-use super::observe::statement_log::StatementLog;
 use super::pool::{Pool, PoolLimits};
-use super::session::{End, KnownStatements, Session};
+use super::session::{End, KnownStatements, Session, new_worker};
 
 /// The listen backlog, sized for the burst of connections from an application that starts.
 const BACKLOG: i32 = 1024;
@@ -161,32 +157,6 @@ async fn serve(
     }
     sweepers.iter().for_each(JoinHandle::abort);
     Ok(())
-}
-
-pub fn new_worker(
-    shared: &Shared,
-    pool: Rc<Pool>,
-    (digests, metrics): (&Arc<ThreadDigests>, &Metrics),
-) -> Worker {
-    Worker {
-        topology: shared.topology.clone(),
-        pool,
-        hold: Arc::clone(&shared.hold),
-        metrics: metrics.clone(),
-        cell: shared.cell.clone(),
-        statement_time_max: shared.statement_time_max,
-        client_write_time_max: shared.client_write_time_max,
-        reads: shared.reads,
-        applied: Default::default(),
-        digests: Arc::clone(digests),
-        statement_log: StatementLog::new(shared.logged),
-        sampler: shared.tracing.clone().map(Sampler::new),
-        shunned: Default::default(),
-        strangers: Default::default(),
-        catalog: super::catalog::CatalogCache::new(Arc::clone(&shared.ddl_count)),
-        statements: Default::default(),
-        side: None,
-    }
 }
 
 fn accept(

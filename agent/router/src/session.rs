@@ -19,6 +19,7 @@ mod spans;
 mod stream;
 mod switches;
 mod waiting;
+mod worker;
 
 use std::future::poll_fn;
 use std::io;
@@ -46,6 +47,7 @@ use self::replies::{Handled, Unanswered};
 pub use self::short_path::KnownStatements;
 use self::short_path::{Handover, ShortPath, Statement};
 use self::switches::{SwitchFollower, Switches, explained_by_switch};
+pub use self::worker::new_worker;
 use super::Shared;
 use super::account::renew_account;
 use super::admission::Admission;

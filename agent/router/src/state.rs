@@ -283,13 +283,6 @@ impl State {
         fork
     }
 
-    /// Whether only the connection that the session holds knows its LAST_INSERT_ID().
-    pub fn has_unread_insert_id(&self) -> bool {
-        self.lease
-            .as_ref()
-            .is_some_and(|it| it.connection.insert_id.is_unread())
-    }
-
     /// Copies the session-wide settings from `main`, the state of the session's own connection.
     pub fn follow(&mut self, main: &Self) {
         self.common.clone_from(&main.common);

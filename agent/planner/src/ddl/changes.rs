@@ -311,6 +311,14 @@ pub(super) fn collation(encoding: &Encoding) -> Option<String> {
     })
 }
 
+/// Whether the collation follows the rules of a language, by which ordinary words are equal that a loose vindex tells
+/// apart, such as `bär` and `baer`.
+pub(super) fn is_of_language(collation: &str) -> bool {
+    let plain = "_bin _cs _cs_ks _general_ci _mysql500_ci _unicode_ci _520_ci mb4_0900_ai_ci mb4_0900_as_ci latin1_swedish_ci \
+                 _chinese_ci _japanese_ci _korean_ci";
+    collation.contains('_') && !plain.split(' ').any(|it| collation.ends_with(it))
+}
+
 fn dropped_keys(statement: &DdlStatement<'_>) -> Vec<String> {
     if (statement.operation, statement.object) == (Operation::Drop, ObjectKind::Index) {
         return statement.names.iter().map(|it| it.name.text()).collect();

@@ -6,15 +6,15 @@ use vt_sql::{
     ddl::{Action, ColumnDefinition, ItemKind},
     splice::quoted_name,
 };
-use vt_vschema::{CompiledKeyspace, CompiledTable, TableKind, TableVindex};
+use vt_vschema::{CompiledKeyspace, CompiledTable, TableKind, TableVindex, vindex::Reads};
 
-use super::changes::{Cascade, Changes, Verb, assigned_by_trigger_body, collation, data_type};
-use super::collations::is_of_language;
+use super::changes::{
+    Cascade, Changes, Verb, assigned_by_trigger_body, collation, data_type, is_of_language,
+};
 use super::foreign::is_placed_by_router;
 use super::functions::varying_call;
 use super::proof::Proof;
 use crate::sharding::{Column, ColumnKind, Keys, UniqueKey};
-use vt_vschema::vindex::Reads;
 
 /// A table's current definition and state on the servers.
 #[derive(Debug, Clone, Default)]

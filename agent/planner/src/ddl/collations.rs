@@ -4,7 +4,7 @@
 use vt_sql::ddl::ColumnDefinition;
 use vt_vschema::{CompiledKeyspace, OWN_LOOKUP_SUFFIX, TableVindex, vindex::Reads};
 
-use super::changes::{Changes, collation, data_type};
+use super::changes::{Changes, collation, data_type, is_of_language};
 use super::check::{TableFacts, keeps_values};
 use crate::sharding::{Column, ColumnKind};
 
@@ -13,14 +13,6 @@ fn charset(collation: &str) -> &str {
         Some("utf8") => "utf8mb3",
         other => other.unwrap_or_default(),
     }
-}
-
-/// Whether the collation follows the rules of a language, by which ordinary words are equal that a loose vindex tells
-/// apart, such as `bär` and `baer`.
-pub(super) fn is_of_language(collation: &str) -> bool {
-    let plain = "_bin _cs _cs_ks _general_ci _mysql500_ci _unicode_ci _520_ci mb4_0900_ai_ci mb4_0900_as_ci latin1_swedish_ci \
-                 _chinese_ci _japanese_ci _korean_ci";
-    collation.contains('_') && !plain.split(' ').any(|it| collation.ends_with(it))
 }
 
 /// Whether a loose vindex may tell texts apart that are equal in the collation `after`, but were not before.

@@ -223,9 +223,7 @@ impl Programs {
         reach: &Reach,
         vschema: &CompiledKeyspace,
     ) -> Option<String> {
-        let (uses, shown) = (&reach.uses, |it: &[u8]| {
-            String::from_utf8_lossy(it).into_owned()
-        });
+        let uses = &reach.uses;
         let is_routine = ["procedure", "function"].contains(&&*program.kind);
         let own = vschema.routine(&program.name).filter(|_| is_routine);
         let is_disabled = |name: &&String| vschema.routine(name).is_some_and(|it| it.disabled);
@@ -249,6 +247,15 @@ impl Programs {
                 "has {what}; send its statements from the application"
             ));
         }
+        self.reason_of_tables(program, uses, vschema)
+    }
+
+    fn reason_of_tables(
+        &self,
+        program: &Program,
+        uses: &Uses,
+        vschema: &CompiledKeyspace,
+    ) -> Option<String> {
         let own = program
             .table
             .as_ref()
@@ -339,6 +346,10 @@ impl Programs {
             .filter_map(|it| self.problem(it, vschema))
             .collect()
     }
+}
+
+fn shown(name: &[u8]) -> String {
+    String::from_utf8_lossy(name).into_owned()
 }
 
 pub(super) fn entry<'a>(vschema: &'a CompiledKeyspace, table: &[u8]) -> &'a CompiledTable {

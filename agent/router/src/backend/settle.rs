@@ -164,6 +164,12 @@ pub fn settle(
     keep_if_whole(worker, state, connection, place);
 }
 
+/// Whether only the connection that the session holds knows its LAST_INSERT_ID().
+pub fn has_unread_insert_id(state: &State) -> bool {
+    let lease = state.lease.as_ref();
+    lease.is_some_and(|it| it.connection.insert_id.is_unread())
+}
+
 /// Tracks whether the transaction has written. Failed statements count: a procedure or batch keeps earlier writes.
 fn note_writes(state: &mut State, request: &Request, summary: &Summary) {
     let is_over = match summary.error {

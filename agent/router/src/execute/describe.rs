@@ -46,10 +46,12 @@ impl Describer<'_, '_> {
         let assignment = variables::as_query(&analysis.first, sql)
             .filter(|_| analysis.visibility != Visibility::Nothing);
         let sql = assignment.as_deref().unwrap_or(sql);
+        let mut routines = super::routines::RoutinePlanner {
+            executor: self.executor,
+        };
         if analysis.traits.contains(Traits::STORED_FUNCTION)
             && catalog.chosen.is_none()
-            && let Some(part) =
-                Box::pin(self.executor.plan_routines(catalog, analysis, sql)).await?
+            && let Some(part) = Box::pin(routines.plan_routines(catalog, analysis, sql)).await?
         {
             return Ok(Some(self.executor.statement_of(part)?));
         }

@@ -132,9 +132,10 @@ impl Executor<'_> {
         if is_ddl || statement.kind == Kind::Show(Show::TableLike) {
             Box::pin(self.resolve_names(catalog, &statement.kind, sql)).await?;
         }
-        if self.calls_routine(catalog, analysis, sql).await?
+        let mut routines = super::routines::RoutinePlanner { executor: self };
+        if routines.calls_routine(catalog, analysis, sql).await?
             && statement.rest.is_none()
-            && let Some(part) = Box::pin(self.plan_routines(catalog, analysis, sql)).await?
+            && let Some(part) = Box::pin(routines.plan_routines(catalog, analysis, sql)).await?
         {
             return Ok(Planned::of(Route::One(part)));
         }

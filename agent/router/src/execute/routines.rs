@@ -28,7 +28,12 @@ fn refuse<T>(what: String) -> Result<T, Failure> {
     Err(Refusal::Construct(what).into())
 }
 
-impl Executor<'_> {
+/// Decides where a statement with stored routines runs.
+pub(super) struct RoutinePlanner<'e, 'a> {
+    pub executor: &'e mut Executor<'a>,
+}
+
+impl RoutinePlanner<'_, '_> {
     /// Whether the statement may run a stored routine. The traits of a write do not tell, so it is searched for the
     /// names of functions that use tables.
     pub(super) async fn calls_routine(
@@ -46,7 +51,7 @@ impl Executor<'_> {
             return Ok(*kind == Kind::Call || analysis.traits.contains(Traits::STORED_FUNCTION));
         }
         let functions = &Box::pin(self.routines(catalog)).await?.with_tables;
-        let calls = || called_functions(sql, &self.state.common.lex);
+        let calls = || called_functions(sql, &self.executor.state.common.lex);
         Ok(!functions.is_empty() && calls().iter().any(|it| functions.contains(&it.0)))
     }
 
@@ -58,10 +63,10 @@ impl Executor<'_> {
         sql: &[u8],
     ) -> Result<Option<Part>, Failure> {
         let (own, is_call) = (
-            self.state.database_name(),
+            self.executor.state.database_name(),
             analysis.first.kind == Kind::Call,
         );
-        let calls = called_functions(sql, &self.state.common.lex);
+        let calls = called_functions(sql, &self.executor.state.common.lex);
         // Allow calls only within the session's keyspace: MySQL looks a function up in the connection's default schema.
         let is_at_home = analysis.schemas.iter().all(|it| it == own)
             && (!analysis.traits.contains(Traits::STORED_FUNCTION) || calls.iter().all(|it| !it.1));
@@ -78,11 +83,11 @@ impl Executor<'_> {
                  into the statement"
             ));
         }
-        self.context.has_checked_functions = true;
+        self.executor.context.has_checked_functions = true;
         if !is_call && !calls.iter().any(|it| routines.with_tables.contains(&it.0)) {
             return Ok(None);
         }
-        let routed = RoutedCall::of(sql, &self.state.common.lex, home.vschema);
+        let routed = RoutedCall::of(sql, &self.executor.state.common.lex, home.vschema);
         let statement = Program::of_statement(sql);
         let procedure = routed
             .as_ref()
@@ -96,7 +101,7 @@ impl Executor<'_> {
             Cow::Borrowed(&**home.vschema),
         );
         if reach.uses.tables.iter().any(|it| vschema.is_in_doubt(it)) {
-            let inspector = Inspector::new(self.own_account(), home.keyspace)?;
+            let inspector = Inspector::new(self.executor.own_account(), home.keyspace)?;
             vschema = Cow::Owned(inspector.with_name_case(&vschema).await?);
         }
         if let Some(problem) = routines.programs.problem_of(statement, &reach, &vschema)
@@ -120,17 +125,19 @@ impl Executor<'_> {
         };
         let has_variable = reach.uses.has_user_variable || Uses::of(sql).has_user_variable;
         self.check_replica_set(shard, has_variable, reach.uses.may_end_transaction)?;
-        self.context.may_set_insert_id =
+        self.executor.context.may_set_insert_id =
             is_call && (!reach.uses.inserted.is_empty() || reach.uses.has_insert_id);
         Ok(Some(Part::new(shard.set, shard.schema.clone(), text)))
     }
 
     /// Asks the session's connection for LAST_INSERT_ID(), so that other replica sets can be given the value.
     pub(super) async fn read_insert_id(&mut self) -> Result<(), Failure> {
-        let question = self.here("SELECT CAST(LAST_INSERT_ID() AS BINARY) LIMIT 1");
-        let row = self.result_of(&question).await?.rows.pop();
+        let question = self
+            .executor
+            .here("SELECT CAST(LAST_INSERT_ID() AS BINARY) LIMIT 1");
+        let row = self.executor.result_of(&question).await?.rows.pop();
         let value = row.and_then(|mut it| String::from_utf8(it.pop()??).ok()?.parse().ok());
-        if let Some((lease, value)) = self.state.lease.as_ref().zip(value) {
+        if let Some((lease, value)) = self.executor.state.lease.as_ref().zip(value) {
             lease.connection.insert_id.tell(value);
         }
         Ok(())
@@ -143,17 +150,26 @@ impl Executor<'_> {
         has_variable: bool,
         may_end_transaction: bool,
     ) -> Result<(), Failure> {
-        let lease = self.state.lease.as_ref().filter(|_| self.state.is_bound());
-        let is_elsewhere =
-            lease.is_some_and(|it| self.worker.catalog.number(&it.place.replica_set) != shard.set);
+        let lease = self
+            .executor
+            .state
+            .lease
+            .as_ref()
+            .filter(|_| self.executor.state.is_bound());
+        let is_elsewhere = lease.is_some_and(|it| {
+            self.executor.worker.catalog.number(&it.place.replica_set) != shard.set
+        });
         if has_variable && is_elsewhere {
             return refuse(
                 "a stored routine with user variables, while the session's variables are on another replica set than the \
                  routine's shard; set a user variable before the transaction begins, or use another connection".to_owned(),
             );
         }
-        let is_distributed = is_elsewhere || self.transaction.is_distributed();
-        if may_end_transaction && is_distributed && self.transaction.has_open_part(self.state) {
+        let is_distributed = is_elsewhere || self.executor.transaction.is_distributed();
+        if may_end_transaction
+            && is_distributed
+            && self.executor.transaction.has_open_part(self.executor.state)
+        {
             return refuse(
                 "a procedure that may commit or roll back, in a transaction on other replica sets than that of its shard; \
                  end the transaction before the CALL".to_owned(),
@@ -175,7 +191,7 @@ impl Executor<'_> {
             let uses = programs
                 .reach(programs.procedure(name).ok_or(Refusal::Confused)?)
                 .uses;
-            let inspector = Inspector::new(self.own_account(), home.keyspace)?;
+            let inspector = Inspector::new(self.executor.own_account(), home.keyspace)?;
             for table in &uses.written {
                 let (facts, keys) = (
                     inspector.columns(table).await?,
@@ -189,7 +205,7 @@ impl Executor<'_> {
             routines.checked.borrow_mut().insert(name.clone());
         }
         let probe = call.probe.clone().map_err(Refusal::Construct)?;
-        let route = Box::pin(self.plan_inner(&probe)).await?.route;
+        let route = Box::pin(self.executor.plan_inner(&probe)).await?.route;
         let is_named = |shard: &&Shard| {
             let schema = quoted(shard.schema.as_bytes());
             let mut texts = route.parts().iter().map(|it| &it.text.bytes);
@@ -208,14 +224,18 @@ impl Executor<'_> {
         if let Some(known) = known.get() {
             return Ok(Rc::clone(known));
         }
-        let inspector = Inspector::new(self.own_account(), keyspace)?;
+        let inspector = Inspector::new(self.executor.own_account(), keyspace)?;
         let programs = inspector.programs().await?;
         if programs
             .all
             .iter()
             .any(|it| Uses::of(&it.body).has_insert_id)
         {
-            self.worker.catalog.programs_read_insert_id.set(true);
+            self.executor
+                .worker
+                .catalog
+                .programs_read_insert_id
+                .set(true);
         }
         Ok(Rc::clone(known.get_or_init(|| Rc::new(sorted(programs)))))
     }

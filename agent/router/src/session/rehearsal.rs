@@ -11,9 +11,9 @@ use vt_sql::{Kind, Traits, classify};
 use vt_wire::command::Command;
 
 use super::Session;
+use super::worker::new_worker;
 use crate::backend::Worker;
 use crate::error::{RouterError, WorkflowError};
-use crate::listener::new_worker;
 use crate::topology::Topology;
 
 pub(super) struct Rehearsal {

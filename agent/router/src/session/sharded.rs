@@ -33,7 +33,7 @@ impl Session {
         catalog: &StatementCatalog,
         sql: &[u8],
     ) -> Option<(Target, Vec<u8>)> {
-        if self.state.has_unread_insert_id() {
+        if crate::backend::settle::has_unread_insert_id(&self.state) {
             return None;
         }
         let mut text = lend_buffer();

@@ -1,6 +1,10 @@
 //! The table locks of a switch, which it takes quickly or not at all.
 
-use std::{collections::BTreeSet, pin::pin, time::Duration};
+use std::{
+    collections::BTreeSet,
+    pin::pin,
+    time::{Duration, Instant},
+};
 
 use tokio::time::timeout;
 
@@ -19,9 +23,12 @@ use crate::plan::{
 
 /// The timeout for LOCK TABLES. Other statements queue behind it, so it is below `lock_wait_timeout`'s 1 s minimum.
 const LOCK_TIME_MAX: Duration = Duration::from_millis(400);
+/// How much longer it may take for each table, as long as it is opening tables and waits for nobody.
+const OPEN_TIME_MAX: Duration = Duration::from_millis(5);
 
 pub struct Locks {
     statement: String,
+    tables: u32,
     /// The sessions of applications that have one of the tables open: id, user, and seconds in their present state.
     pub blockers_query: String,
     /// A schema of the keyspace, if the switch moves foreign keys.
@@ -92,6 +99,7 @@ impl Locks {
         let schemas = BTreeSet::from_iter(used.into_iter().map(|it| it.schema));
         Ok(Self {
             statement,
+            tables: written.len() as u32,
             blockers_query: blockers_query(&Vec::from_iter(schemas), &condition),
             home_of_keys: moves_keys.then(|| places.old_homes[0].clone()),
         })
@@ -131,6 +139,14 @@ impl Locks {
         let id = session.connection.number;
         let mut locking = pin!(session.run(&self.statement));
         let mut outcome = timeout(LOCK_TIME_MAX, &mut locking).await;
+        let is_opening = format!(
+            "SELECT COUNT(*) FROM information_schema.processlist WHERE id = {id} AND COALESCE(state, '') NOT LIKE 'Waiting for%'"
+        );
+        let deadline = Instant::now() + OPEN_TIME_MAX * self.tables;
+        while outcome.is_err() && Instant::now() < deadline && helper.number(&is_opening).await? > 0
+        {
+            outcome = timeout(LOCK_TIME_MAX / 4, &mut locking).await;
+        }
         let mut blockers = Vec::new();
         if outcome.is_err() {
             blockers = helper.texts::<3>(&self.blockers_query).await?;
