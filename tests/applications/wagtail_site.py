@@ -10,7 +10,8 @@ from .application import WORKLOADS, Application
 
 
 class WagtailSite(Application):
-    busiest = ("wagtailcore_revision", "wagtailcore_pagelogentry")
+    # The advisor keeps the pages of so small a site together with their revisions, which most statements join.
+    busiest = ("wagtailcore_pagelogentry",)
 
     def install(self) -> None:
         database = self.database

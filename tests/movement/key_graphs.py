@@ -138,7 +138,8 @@ class Graph:
         table = Table(old.name, old.place, old.has_lookup, old.restricts, old.is_name_unique, dict(old.keys))
         column = self.dice.choice(["a", "b", "name"])
         if column == "name":
-            clause = "DROP INDEX one_name" if table.is_name_unique else "ADD UNIQUE one_name (name)"
+            # Until the table is rebuilt, InnoDB would visit a new index last, and check an upsert's parents before its duplicate.
+            clause = "DROP INDEX one_name" if table.is_name_unique else "ADD UNIQUE one_name (name), FORCE"
             table.is_name_unique, table.has_lookup = not table.is_name_unique, False
         elif column in table.keys:
             clause = f"DROP FOREIGN KEY {table.name}_{table.keys.pop(column).column}"

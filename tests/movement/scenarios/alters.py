@@ -159,7 +159,7 @@ def a_new_unique_key_is_checked_over_all_shards(stage: Stage) -> None:
             other.run(f"ALTER TABLE t {clause}")
             equal(other.rows("SHOW WARNINGS"), [], f"the warnings after {clause}")
             other.run("ALTER TABLE t DROP KEY u")
-        other.run("ALTER TABLE t DROP c, DROP d, DROP e", "CREATE TABLE word (w VARCHAR(9) PRIMARY KEY)")
+        other.run("ALTER TABLE t DROP d, DROP e", "CREATE TABLE word (w VARCHAR(9) PRIMARY KEY)")
         other.run("ALTER VSCHEMA ON word ADD VINDEX words(w) USING unicode_loose_xxhash", "INSERT INTO word VALUES ('a')")
         for charset in ("BYTE", "ASCII", "UNICODE"):
             with fails("another type or collation"):

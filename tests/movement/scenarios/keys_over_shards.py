@@ -131,7 +131,7 @@ def migrations_add_drop_and_rename_keys_of_filled_tables(stage: Stage) -> None:
         with fails(error):
             session.run(sql)
         equal(session.value("SELECT COUNT(*) FROM information_schema.referential_constraints WHERE constraint_schema = DATABASE()"), 1, "keys")
-    session.run("ALTER TABLE photo DROP other")
+    pair.same("SHOW COLUMNS FROM photo")
     pair.same("DELETE FROM photo WHERE album_id = 9")
     for sql in (key, "ALTER TABLE photo ADD UNIQUE one_low (low)", "ALTER TABLE photo FORCE, ALGORITHM = COPY"):
         session.run(sql)

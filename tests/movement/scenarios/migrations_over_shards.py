@@ -290,3 +290,18 @@ def the_session_and_stored_programs_share_the_last_insert_id(stage: Stage) -> No
         insert = f"INSERT INTO spread (owner, note) VALUES ({owner}, LAST_INSERT_ID())"
         pair.same(begin, insert, f"INSERT INTO noted (id) VALUES ({next(ids)})", insert, "CALL adds()", insert, "CALL adds()", ask, "COMMIT")
         pair.same("TABLE spread", "TABLE home", "TABLE noted")
+
+
+@scenario(318)
+def a_recording_leaves_out_a_syntax_error_however_often_it_is_sent(stage: Stage) -> None:
+    name = stage.keyspace()
+    session, recorder = stage.application(name), stage.application(name)
+    recorder.rows("SHOW VITRAIL RECORDING")
+    for _ in range(5):
+        with fails("(1064,"):
+            session.run("select $$")
+        session.run("DO 1")
+    # A statement is recorded after its answer, so this one makes sure of the last.
+    session.connection.ping()
+    recorded = repr(recorder.rows("SHOW VITRAIL RECORDING"))
+    equal((recorded.count("DO "), recorded.count("select")), (5, 0), "the recorded statements")

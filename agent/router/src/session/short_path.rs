@@ -244,6 +244,7 @@ impl Running {
             session.transaction_since = None;
         }
         session.context.diagnostics = None;
+        session.client.answered_error = summary.error;
         give_back(request.wire);
         incoming.finish();
         session.end_command(&Ok(()), now);

@@ -160,6 +160,20 @@ impl Mysqld {
     pub fn freeze(&self) {
         let pid = nix::unistd::Pid::from_raw(self.pid().try_into().unwrap());
         nix::sys::signal::kill(pid, nix::sys::signal::Signal::SIGSTOP).unwrap();
+        // On a busy machine, other threads go on answering until one of them has taken the signal.
+        let is_running = |thread: std::fs::DirEntry| {
+            let status = std::fs::read_to_string(thread.path().join("status"));
+            status.is_ok_and(|it| !it.contains("State:\tT"))
+        };
+        let threads = || std::fs::read_dir(format!("/proc/{pid}/task")).unwrap();
+        let deadline = std::time::Instant::now() + std::time::Duration::from_secs(60);
+        while threads().flatten().any(is_running) {
+            assert!(
+                std::time::Instant::now() < deadline,
+                "mysqld has not stopped"
+            );
+            std::thread::sleep(std::time::Duration::from_millis(1));
+        }
     }
 
     /// Starts the server again after [`Self::kill`].
