@@ -298,8 +298,9 @@ def a_recording_leaves_out_a_syntax_error_however_often_it_is_sent(stage: Stage)
     session, recorder = stage.application(name), stage.application(name)
     recorder.rows("SHOW VITRAIL RECORDING")
     for _ in range(5):
-        with fails("(1064,"):
-            session.run("select $$")
+        for sql, error in (("select $$", "(1235,"), ("select from", "(1064,")):
+            with fails(error):
+                session.run(sql)
         session.run("DO 1")
     # A statement is recorded after its answer, so this one makes sure of the last.
     session.connection.ping()

@@ -2,7 +2,7 @@
 
 use vt_planner::vitess::Rows;
 use vt_wire::command::Command;
-use vt_wire::error_code::{ErrorCode, SYNTAX_ERROR};
+use vt_wire::error_code::{ErrorCode, NOT_SUPPORTED_YET, SYNTAX_ERROR};
 
 use crate::Shared;
 use crate::error::{RouterError, WorkflowError};
@@ -40,11 +40,11 @@ impl Recording {
     }
 
     pub fn end_command(&mut self, shared: &Shared, state: &State, error: Option<ErrorCode>) {
-        // A statement that MySQL cannot parse loses nothing by sharding.
+        // A statement that MySQL or the router cannot take today loses nothing by sharding.
         if let Some(recorded) = self
             .recorded
             .as_mut()
-            .filter(|_| error == Some(SYNTAX_ERROR))
+            .filter(|_| matches!(error, Some(SYNTAX_ERROR | NOT_SUPPORTED_YET)))
         {
             recorded.drop_last();
         }
