@@ -29,6 +29,9 @@ pub use lookup::{Lookup, ReadLock};
 pub use params::Params;
 pub use value::Value;
 
+/// The only vindex type that Vitess lacks. Releases before 0.4.0 do not know it either.
+pub const TEXT_XXHASH: &str = "text_xxhash";
+
 /// Why a vindex definition is invalid.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum VindexError {

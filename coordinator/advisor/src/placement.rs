@@ -102,7 +102,7 @@ fn by_function(document: &mut Keyspace, column: &Column) -> ColumnVindex {
         ColumnKind::Integer { .. } => "hash",
         _ if column.collation.is_empty() => "xxhash",
         // Also for a binary collation, because this one stays right if a migration changes the collation.
-        _ => "unicode_loose_xxhash",
+        _ => vt_vschema::vindex::TEXT_XXHASH,
     };
     let definition = VindexDefinition {
         type_name: name.to_owned(),

@@ -10,7 +10,7 @@ from .writes import GROUPS
 
 OF_NUMBERS = {"hash": 6, "xxhash": 2, "reverse_bits": 2, "numeric": 1, "numeric_static_map": 1, "null": 0.3}
 OF_BYTES = {"xxhash": 3, "binary_md5": 2, "binary": 1, "cfc": 1}
-OF_TEXT = {"unicode_loose_xxhash": 3, "unicode_loose_md5": 2}
+OF_TEXT = {"text_xxhash": 3, "unicode_loose_xxhash": 3, "unicode_loose_md5": 2}
 REGIONS = {key_value(Column(GROUP, kind), it).strip("'"): it * 30 for kind in ("VARCHAR", "VARBINARY") for it in range(1, GROUPS + 1)}
 PARAMETERS = {
     "numeric_static_map": {"json": '{"1": 18000000000000000000, "2": 5}', "fallback_type": "hash"},

@@ -16,10 +16,11 @@ fn charset(collation: &str) -> &str {
 }
 
 /// Whether a loose vindex may tell texts apart that are equal in the collation `after`, but were not before.
-fn equates_more([before, after]: [&str; 2]) -> bool {
+fn equates_more([before, after]: [&str; 2], is_unicode_loose: bool) -> bool {
     // The first makes ß equal to s, and the second ü to y.
     let is_new = |end: &&str| after.ends_with(end) && !before.ends_with(end);
-    is_of_language(after) || ["_general_ci", "latin1_swedish_ci"].iter().any(is_new)
+    is_of_language(after)
+        || is_unicode_loose && ["_general_ci", "latin1_swedish_ci"].iter().any(is_new)
 }
 
 impl Changes {
@@ -105,7 +106,8 @@ fn follows(
     let keeps_bytes = from == to || to == "utf8mb4" && ["ascii", "utf8mb3"].contains(&from);
     if let Some(function) = vindex.vindex.function() {
         return if function.is_loose(place) {
-            (keeps_bytes || [from, to] == ["latin1", "utf8mb4"]) && !equates_more([before, after])
+            (keeps_bytes || [from, to] == ["latin1", "utf8mb4"])
+                && !equates_more([before, after], function.is_unicode_loose(place))
         } else {
             let are_exact = before.ends_with("_bin") && after.ends_with("_bin");
             keeps_bytes && are_exact && function.reads(place) == Reads::Bytes

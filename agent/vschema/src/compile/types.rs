@@ -48,11 +48,11 @@ impl Stored {
             )),
             (Stored::LooseText | Stored::ExactText | Stored::Bytes, Reads::Numbers) => Some((
                 Severity::Warning,
-                "the column holds text, and this vindex is meant for numbers; `unicode_loose_xxhash` is for text",
+                "the column holds text, and this vindex is meant for numbers; `text_xxhash` is for text",
             )),
             (Stored::LooseText, Reads::Bytes) => Some((
                 Severity::Warning,
-                "the column's collation treats `a` and `A` as equal, but this vindex may put them in different shards; `unicode_loose_xxhash` keeps them together",
+                "the column's collation treats `a` and `A` as equal, but this vindex may put them in different shards; `text_xxhash` keeps them together",
             )),
             _ => None,
         }

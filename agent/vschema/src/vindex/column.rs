@@ -27,6 +27,7 @@ pub(super) enum Column {
     },
     LooseXxHash,
     LooseMd5,
+    TextXxHash,
 }
 
 impl Column {
@@ -42,6 +43,7 @@ impl Column {
             "numeric_static_map" => static_map(params)?,
             "unicode_loose_xxhash" => Column::LooseXxHash,
             "unicode_loose_md5" => Column::LooseMd5,
+            super::TEXT_XXHASH => Column::TextXxHash,
             _ => return Ok(None),
         }))
     }
@@ -59,7 +61,7 @@ impl Column {
                 Reads::Numbers
             }
             Column::XxHash | Column::Binary | Column::BinaryMd5 => Reads::Bytes,
-            Column::LooseXxHash | Column::LooseMd5 => Reads::LooseText,
+            Column::LooseXxHash | Column::LooseMd5 | Column::TextXxHash => Reads::LooseText,
         }
     }
 
@@ -89,6 +91,11 @@ impl Column {
             Column::LooseXxHash => {
                 let mut hasher = XxHash64::with_seed(0);
                 unicode::fold(value.text(text), |piece| hasher.write(piece))?;
+                hasher.finish().to_le_bytes().into()
+            }
+            Column::TextXxHash => {
+                let mut hasher = XxHash64::with_seed(0);
+                unicode::collated::fold(value.text(text), |piece| hasher.write(piece))?;
                 hasher.finish().to_le_bytes().into()
             }
             Column::LooseMd5 => {
@@ -153,7 +160,7 @@ fn hash_of_text(text: &[u8]) -> Option<KeyspaceId> {
     let number = digits.parse().map(Value::Unsigned);
     match number.or_else(|_| digits.parse().map(Value::Signed)) {
         Ok(number) => Column::Hash.id(number),
-        Err(_) => Column::LooseXxHash.id(Value::Bytes(text)),
+        Err(_) => Column::TextXxHash.id(Value::Bytes(text)),
     }
 }
 

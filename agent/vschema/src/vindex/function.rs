@@ -166,6 +166,16 @@ impl Function {
         self.0 == Kind::Column(Column::Hash) || self.reads(column) == Reads::LooseText
     }
 
+    /// Whether it is one of Vitess' `unicode_loose_*`, which tell some letters apart that a common collation equates.
+    pub fn is_unicode_loose(&self, column: usize) -> bool {
+        let own = match &self.0 {
+            Kind::Column(own) => Some(own),
+            Kind::Multicol(columns) => columns.get(column).map(|it| &it.0),
+            _ => None,
+        };
+        matches!(own, Some(Column::LooseXxHash | Column::LooseMd5))
+    }
+
     /// How the function interprets the values of the column with this zero-based index.
     pub fn reads(&self, column: usize) -> Reads {
         match &self.0 {

@@ -5,6 +5,7 @@
 //! They are data of Unicode, Inc., under the Unicode License V3. `unicode/table.rs` describes and generates the weight
 //! files.
 
+pub mod collated;
 #[cfg(test)]
 mod table;
 
@@ -80,7 +81,7 @@ pub(super) fn fold(text: &[u8], mut put: impl FnMut(&[u8])) -> Option<()> {
 /// The digits and minus signs that have the same weights as the text, if there are such.
 pub(super) fn as_number(text: &[u8]) -> Option<String> {
     let mut weights = Vec::new();
-    fold(text, |piece| weights.extend(piece))?;
+    collated::fold(text, |piece| weights.extend(piece))?;
     let character = |weight: &[u8]| {
         let mut all = "0123456789-".chars();
         all.find(|it| ASCII[*it as usize].to_be_bytes() == weight)

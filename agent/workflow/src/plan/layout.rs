@@ -136,7 +136,7 @@ impl Layout {
             if self.is_new && self.is_whole() && ignores_case && function.reads(at) == Reads::Bytes
             {
                 return Err(format!(
-                    "{subject} ignores case, but vindex {name} does not, so queries would miss rows; use unicode_loose_xxhash"
+                    "{subject} ignores case, but vindex {name} does not, so queries would miss rows; use text_xxhash"
                 ));
             }
         }

@@ -44,19 +44,15 @@ pub fn within_format(
             ));
         }
     }
-    if command
-        .changes
-        .iter()
-        .any(|it| grants_first_table(state, it))
-    {
-        // An older agent's mysqld would not get the user's new password, so the user could not log in there at all.
+    let mut changes = command.changes.iter();
+    if let Some(feature) = changes.find_map(|it| feature_of_new_agents(state, it)) {
         let mut tablets = health.tablets();
         let old = tablets.find(|(alias, it)| {
             state.tablets.contains_key(alias) && !it.report.has_keyspace_accounts
         });
         if let Some((alias, _)) = old {
             return refuse(format!(
-                "the agent of {alias} is too old for rights on tables: upgrade all agents first"
+                "the agent of {alias} is too old for {feature}: upgrade all agents first"
             ));
         }
     }
@@ -102,6 +98,20 @@ fn needs_large_commands(state: &State, command: &Command) -> bool {
         _ => false,
     };
     is_large(command, 0) || command.changes.iter().any(has_large_switch)
+}
+
+/// What the change begins to use that an agent before 0.4.0 would get wrong.
+fn feature_of_new_agents(state: &State, change: &Change) -> Option<&'static str> {
+    let is_under_way = matches!(&change.value, Some(RecordValue::Workflow(it)) if state.workflows.contains_key(&it.id));
+    if grants_first_table(state, change) {
+        // Its mysqld would not get the user's new password, so the user could not log in there at all.
+        Some("rights on tables")
+    } else if codec::has_text_vindex(change) && !is_under_way {
+        // Its router would take the vschema for an empty one, and store all rows in the first shard.
+        Some("the vindex text_xxhash")
+    } else {
+        None
+    }
 }
 
 /// Whether the change grants table-level rights to a user who has none so far.

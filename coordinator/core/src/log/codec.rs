@@ -48,6 +48,7 @@ pub(crate) fn format_of(command: &Command) -> u32 {
     let needed = command.changes.iter().map(|change| {
         let of_key = change.key.kind().format();
         let of_value = match &change.value {
+            _ if has_text_vindex(change) => format::TEXT_VINDEX,
             Some(RecordValue::Keyspace(keyspace))
                 if keyspace.online_ddl || keyspace.transaction_mode.is_some() =>
             {
@@ -65,6 +66,18 @@ pub(crate) fn format_of(command: &Command) -> u32 {
         of_key.max(of_value)
     });
     needed.max().unwrap_or(format::FIRST)
+}
+
+/// Whether a change stores a vschema with the vindex `text_xxhash`, or a workflow that will switch to one.
+pub(crate) fn has_text_vindex(change: &Change) -> bool {
+    let has_it = |json: &str| json.contains(vt_vschema::vindex::TEXT_XXHASH);
+    match &change.value {
+        Some(RecordValue::VschemaTable(part)) => has_it(&part.spec_json),
+        Some(RecordValue::Workflow(workflow)) => workflow
+            .layout(true)
+            .is_some_and(|(_, parts)| parts.iter().any(|it| has_it(&it.1))),
+        _ => false,
+    }
 }
 
 /// Whether a change uses a keyspace name that the first release did not allow.

@@ -53,6 +53,8 @@ pub const TABLE_RIGHTS: u32 = REVOCATIONS;
 pub const TIED_TABLES: u32 = REVOCATIONS;
 /// The log format that introduced the way back to a followed server. Adopted with the first one.
 pub const WAYS_BACK: u32 = REVOCATIONS;
+/// The log format that introduced the vindex `text_xxhash`. Adopted with the first vschema that has it.
+pub const TEXT_VINDEX: u32 = REVOCATIONS;
 /// The newest log format that coordinators adopt automatically. Their records list no higher one until it is in use.
 pub const UNASKED: u32 = REFUSALS;
 /// The newest format that this member understands.

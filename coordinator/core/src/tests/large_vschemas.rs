@@ -127,3 +127,18 @@ fn an_oversized_vschema_is_refused_with_the_exceeded_limit() {
     let refusal = intent::alter_vschema(&state, &shop(), (&long, "ann"), "x", NOW).unwrap_err();
     assert!(refusal.to_string().contains("1 MiB"), "{refusal}");
 }
+
+#[test]
+fn a_vschema_with_the_text_vindex_needs_all_programs_upgraded() {
+    let mut state = state();
+    let besides = r#"{"sharded":true,"vindexes":{"words":{"type":"text_xxhash"}}}"#;
+    let parts = vec![(BESIDES.to_owned(), besides.to_owned())];
+    let command = intent::apply_vschema(&state, &shop(), parts, "text", NOW).unwrap();
+    let old_agents = Stage::stable_in(format::WORKFLOWS);
+    let (health, newest) = (old_agents.core.health(), |_| Some(format::NEWEST));
+    let refusal = intent::within_format(&state, health, newest, command.clone()).unwrap_err();
+    assert!(refusal.to_string().contains("too old for the vindex"));
+    assert!(commit(&mut state, command.clone(), format::WORKFLOWS).is_err());
+    commit(&mut state, command, format::NEWEST).unwrap();
+    assert_eq!(state.format, format::TEXT_VINDEX);
+}

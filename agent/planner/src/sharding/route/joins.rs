@@ -183,7 +183,7 @@ enum Values {
     Bytes,
     /// A BINARY column of this length.
     PaddedBytes(usize),
-    /// VARCHAR with `utf8mb4_0900_bin`. Other collations ignore case, accents or trailing spaces, and even the
+    /// VARCHAR with `utf8mb4_0900_bin`. Other collations ignore case, accents or trailing spaces, and the
     /// `unicode_loose` vindexes do not match them, because they follow another version of Unicode.
     ExactText,
 }
