@@ -1,9 +1,6 @@
 //! Reads the views, stored routines and events of a schema, and brings them into another.
 
-use std::time::Duration;
-
-use tokio::time::sleep;
-use vt_proto::workflow::Mark;
+use vt_proto::{atomic_commit::SCHEMA, workflow::Mark};
 
 use super::session::{Session, text};
 use crate::error::{Error, Result};
@@ -15,8 +12,7 @@ use crate::plan::{
 
 /// The errors of a view whose tables, views or functions do not exist yet.
 const NEEDS_OTHER: [u16; 3] = [1146, 1305, 1356];
-/// After a failover, the agent gives each event its status back within this time.
-const STATUS_WAIT: Duration = Duration::from_secs(2);
+const NO_SUCH_TABLE: u16 = 1146;
 
 /// The query for the views and routines of these schemas: kind, name and definer.
 fn programs_query(schemas: &str) -> String {
@@ -71,20 +67,35 @@ impl Session {
 
     /// Moves all events of the first schema into the second.
     pub async fn move_events(&mut self, id: u64, schemas: [&str; 2]) -> Result<()> {
-        // The status is recorded under the event's name. Moved before it is back, a disabled event would be enabled.
-        let sql = format!(
-            "SELECT COUNT(*) FROM information_schema.events WHERE event_schema = {} AND status NOT IN ('ENABLED', 'DISABLED')",
-            literal(schemas[0])
-        );
-        if self.number(&sql).await? > 0 {
-            sleep(STATUS_WAIT).await;
-        }
         for event in self.events(schemas[0]).await? {
+            let status = self.pending_status(schemas[0], &event.name).await?;
             self.allow_any_definer().await?;
-            self.create_with(&event.move_event(schemas, &Mark::Internal.comment(id)))
+            let mark = Mark::Internal.comment(id);
+            self.create_with(&event.move_event(schemas, status, &mark))
                 .await?;
         }
         self.run("COMMIT").await.map(drop)
+    }
+
+    /// Whether the agent is about to enable an event or to disable it, as it does after a failover. It has recorded that
+    /// under the event's name, so the status must be set when the event moves. `None` if the event has its status.
+    async fn pending_status(&mut self, schema: &str, name: &str) -> Result<Option<bool>> {
+        let (schema, name) = (literal(schema), literal(name));
+        let sql = format!(
+            "SELECT originator <> @@global.server_id FROM information_schema.events WHERE event_schema = {schema} \
+             AND event_name = {name} AND status NOT IN ('ENABLED', 'DISABLED')"
+        );
+        let Some([is_received]) = self.texts(&sql).await?.pop() else {
+            return Ok(None);
+        };
+        let sql = format!(
+            "SELECT is_enabled FROM {SCHEMA}.events WHERE schema_name = {schema} AND name = {name}"
+        );
+        let recorded = match self.texts::<1>(&sql).await {
+            Err(error) if error.code() == Some(NO_SUCH_TABLE) => None,
+            rows => rows?.pop(),
+        };
+        Ok(Some(recorded.unwrap_or([is_received]) == ["1"]))
     }
 
     /// `list` is a query for the kind, name and definer of each.

@@ -75,13 +75,21 @@ impl Program {
     }
 
     /// Moves an event to another schema in one statement, with its schedule, status and the time of its last run.
-    pub fn move_event(&self, [from, to]: [&str; 2], mark: &str) -> [Vec<u8>; 3] {
+    /// `enables` gives it another status.
+    pub fn move_event(
+        &self,
+        [from, to]: [&str; 2],
+        enables: Option<bool>,
+        mark: &str,
+    ) -> [Vec<u8>; 3] {
         let (sql, lex) = (&self.statement[..], self.variables.lex());
         let (user, host) = self.definer.rsplit_once('@').unwrap_or_default();
         let [user, host] = [user, host].map(quoted);
         let [old, new] = [from, to].map(|it| Name::new(it, &self.name));
+        let status = enables.map_or("", |it| if it { " ENABLE" } else { " DISABLE" });
         let mut statement =
-            format!("{mark}ALTER DEFINER={user}@{host} EVENT {old} RENAME TO {new}").into_bytes();
+            format!("{mark}ALTER DEFINER={user}@{host} EVENT {old} RENAME TO {new}{status}")
+                .into_bytes();
         if let Some(body) = DdlStatement::parse(sql, &lex).event_body() {
             let mut edits = Splices::default();
             for span in classify(sql, &lex).schemas {
@@ -130,8 +138,8 @@ mod tests {
             ..Program::default()
         };
         assert_eq!(
-            String::from_utf8_lossy(&event.move_event(["a", "b"], "M ")[1]),
-            "M ALTER DEFINER=`ann`@`%` EVENT `a`.`do` RENAME TO `b`.`do` DO BEGIN DO 1; DELETE FROM `b`.t; END"
+            String::from_utf8_lossy(&event.move_event(["a", "b"], Some(false), "M ")[1]),
+            "M ALTER DEFINER=`ann`@`%` EVENT `a`.`do` RENAME TO `b`.`do` DISABLE DO BEGIN DO 1; DELETE FROM `b`.t; END"
         );
     }
 
