@@ -39,7 +39,7 @@ def an_alter_that_a_row_breaks_changes_no_shard(stage: Stage) -> None:
 
 @scenario(307)
 def a_migration_converts_the_columns_of_vindexes_to_utf8mb4(stage: Stage) -> None:
-    vschema = vschema_of(visit=("token", "unicode_loose_xxhash"), member=("id", "hash"))
+    vschema = vschema_of(visit=("token", "text_xxhash"), member=("id", "hash"))
     pair = Pair(
         stage,
         vschema,
@@ -227,6 +227,8 @@ PARTITIONS = "PARTITION BY RANGE (id) (PARTITION low VALUES LESS THAN (100), PAR
 FAILING_ALTERS = (
     ("v INT", "1", "NULL", "MODIFY v INT NOT NULL", 1138),
     ("v INT, CONSTRAINT positive CHECK (v > 0) NOT ENFORCED", "1", "-1", "ALTER CHECK positive ENFORCED", 3819),
+    ("v INT", "1", "1", "PARTITION BY RANGE (id) (PARTITION low VALUES LESS THAN (4))", 1526),
+    ("v INT", "1", "1", "ADD w INT PARTITION BY LIST COLUMNS (id) (PARTITION low VALUES IN (4, NULL))", 1526),
     ("v INT", "1", "1000", "ADD w TINYINT DEFAULT (v)", 1264),
     ("v INT, g TINYINT AS (v) INVISIBLE", "1", "10", "MODIFY g TINYINT AS (v * 20)", 1264),
     ("v GEOMETRY", "POINT(1, 1)", "ST_SRID(POINT(1, 1), 4326)", "MODIFY v GEOMETRY SRID 0", 3643),
@@ -266,6 +268,10 @@ def an_alter_that_would_break_a_row_or_a_key_leaves_all_shards_as_they_were(stag
     with fails("(1737,"):
         session.run("ALTER TABLE parted EXCHANGE PARTITION high WITH TABLE t")
     equal(session.rows("TABLE parted"), [], "the rows after a failed exchange")
+    session.run("INSERT INTO parted VALUES (1), (101), (102), (103), (105)")
+    session.run("ALTER TABLE parted PARTITION BY LIST (id) (PARTITION low VALUES IN (1), PARTITION high VALUES IN (101, 102, 103, 105))")
+    with fails("no partition for value 1"):
+        session.run("ALTER TABLE parted REORGANIZE PARTITION low INTO (PARTITION low VALUES IN (2))")
     session.run("CREATE TABLE word (w VARCHAR(9) COLLATE utf8mb4_de_pb_0900_ai_ci PRIMARY KEY)")
     with fails("equal in utf8mb4_de_pb"):
         session.run("ALTER VSCHEMA ON word ADD VINDEX words(w) USING unicode_loose_xxhash")

@@ -35,7 +35,7 @@ pub struct TrialStatements {
 }
 
 /// The tokens without the comments between them, for a part of a statement may begin or end inside a version comment.
-fn plain_text(words: Words<'_>) -> Vec<u8> {
+pub(super) fn plain_text(words: Words<'_>) -> Vec<u8> {
     let (mut text, mut end) = (Vec::new(), None);
     for item in words.items {
         text.extend(end.filter(|it| *it < item.span.start).map(|_| b' '));

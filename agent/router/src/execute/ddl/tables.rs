@@ -185,15 +185,17 @@ impl<'a> DdlRun<'_, 'a> {
             &self.ddl.statements[0].sql[..],
             &self.executor.state.common.lex,
         );
-        let Some(trial) = Trial::of(sql, changes, facts, entry) else {
-            return Ok(());
-        };
+        let trial = Trial::of(sql, changes, facts, entry);
         let filled = order
             .iter()
             .skip(1)
             .filter(|it| facts.filled_shards.contains(it));
-        let shards = filled.filter_map(|it| tables.shards.get(*it));
-        self.try_alter(&trial, facts, shards).await
+        let shards = Vec::from_iter(filled.filter_map(|it| tables.shards.get(*it)));
+        self.check_partitions(facts, &shards).await?;
+        match trial {
+            Some(trial) => self.try_alter(&trial, facts, shards.into_iter()).await,
+            None => Ok(()),
+        }
     }
 
     async fn define_tables(

@@ -1,6 +1,6 @@
 //! Runs the [`Trial`] of an ALTER TABLE in each shard that has rows, on connections of its own.
 
-use vt_planner::ddl::{TRIAL_TABLE, TableFacts, Trial};
+use vt_planner::ddl::{TRIAL_TABLE, TableFacts, Trial, UnplacedRows};
 use vt_planner::sharding::Shard;
 use vt_sql::splice::qualified;
 
@@ -17,6 +17,7 @@ const TABLE_FULL: u16 = 1114;
 /// MySQL's errors for NULL in a column that becomes NOT NULL, with a copy and in place.
 const TRUNCATED: u16 = 1265;
 const INVALID_NULL: u16 = 1138;
+const NO_PARTITION: u16 = 1526;
 
 struct TrialConnection<'a> {
     worker: &'a Worker,
@@ -36,6 +37,63 @@ impl TrialConnection<'_> {
 }
 
 impl DdlRun<'_, '_> {
+    /// The last value of the query's last row. `None` if it has no rows.
+    async fn value_in(
+        &mut self,
+        shard: &Shard,
+        sql: Vec<u8>,
+    ) -> Result<Option<Option<Vec<u8>>>, Failure> {
+        let target = Some(self.executor.worker.catalog.target(shard)?);
+        let query = ServerStatement { target, sql };
+        let row = self.executor.result_of(&query).await?.rows.pop();
+        Ok(row.and_then(|mut it| it.pop()))
+    }
+
+    async fn definition_in(
+        &mut self,
+        shard: &Shard,
+        facts: &TableFacts,
+    ) -> Result<Vec<u8>, Failure> {
+        let table = qualified(&shard.schema, &facts.name);
+        let sql = [b"SHOW CREATE TABLE ", &table[..]].concat();
+        Ok(self
+            .value_in(shard, sql)
+            .await?
+            .flatten()
+            .unwrap_or_default())
+    }
+
+    /// Fails with MySQL's error if a row of one of these shards fits none of the new partitions.
+    pub(super) async fn check_partitions(
+        &mut self,
+        facts: &TableFacts,
+        shards: &[&Shard],
+    ) -> Result<(), Failure> {
+        let (sql, options) = (&self.ddl.statements[0].sql, self.executor.state.common.lex);
+        if !UnplacedRows::are_possible(sql, &options) {
+            return Ok(());
+        }
+        for shard in shards {
+            let definition = self.definition_in(shard, facts).await?;
+            let Some(rows) = UnplacedRows::of(sql, &definition, &options) else {
+                continue;
+            };
+            let value = match self
+                .value_in(shard, rows.query(&shard.schema, &facts.name))
+                .await
+            {
+                Ok(Some(value)) => value.unwrap_or(b"NULL".to_vec()),
+                // An error, such as for a column that the same statement adds, is left to the ALTER itself.
+                Ok(None) | Err(Failure::Answer(_)) => continue,
+                Err(other) => return Err(other),
+            };
+            let value = String::from_utf8_lossy(&value);
+            let message = format!("Table has no partition for value {value}");
+            return Err(RouterError::of_server(NO_PARTITION, b"HY000", message).into());
+        }
+        Ok(())
+    }
+
     /// Fails with MySQL's error if a row of one of these shards does not fit the new definition.
     pub(super) async fn try_alter(
         &mut self,
@@ -88,16 +146,7 @@ impl DdlRun<'_, '_> {
         facts: &TableFacts,
         shard: &Shard,
     ) -> Result<Option<RouterError>, Failure> {
-        let show = ServerStatement {
-            target: Some(connection.target.clone()),
-            sql: [
-                b"SHOW CREATE TABLE ",
-                &qualified(&shard.schema, &facts.name)[..],
-            ]
-            .concat(),
-        };
-        let shown = self.executor.result_of(&show).await?.rows.pop();
-        let definition = shown.and_then(|mut it| it.pop()?).unwrap_or_default();
+        let definition = self.definition_in(shard, facts).await?;
         let options = &self.executor.state.common.lex;
         let statements = trial.statements((&definition, options), &shard.schema, facts);
         // At this level the copy locks no rows.
