@@ -1,6 +1,8 @@
 //! Runs the steps of a write in order, and adds up their results. [`run_step`] has one match arm for each kind of step.
 
-use vt_planner::sharding::{Cascade, NewIds, Part, Refusal, Route, StepKind, WriteStep};
+use vt_planner::sharding::{
+    Cascade, ChildPages, NewIds, Part, Refusal, Route, StepKind, WriteStep,
+};
 use vt_sql::splice::{qualified, quoted};
 
 use crate::keys::check_unique;
@@ -233,17 +235,57 @@ async fn run_cascade<S: Servers>(
     if counting.cascades > CASCADES_MAX {
         return Err(Refusal::CascadeTooDeep.into());
     }
-    loop {
+    for round in 0.. {
         let mut done = Changes::default();
-        run_inner(servers, &cascade.sql, counting, &mut done).await?;
+        let result = run_inner(servers, &cascade.sql, counting, &mut done).await;
+        result.map_err(|it| as_error_of_cascade::<S>(it, cascade))?;
         if counting.cascades == CASCADES_MAX && done.affected_rows > 0 {
             return Err(Refusal::CascadeTooDeep.into());
         }
         // A batch's own cascades may have removed some of its rows before their turn, so only an empty one is the last.
-        if cascade.limit.is_none() || done.affected_rows == 0 {
-            return Ok(());
+        match cascade.pages.as_deref().filter(|_| done.affected_rows > 0) {
+            None => break,
+            Some(pages) if round == 1 => Box::pin(run_pages(servers, pages, counting)).await?,
+            Some(_) => {}
         }
     }
+    Ok(())
+}
+
+async fn run_pages<S: Servers>(
+    servers: &mut S,
+    pages: &ChildPages,
+    counting: Counting<'_>,
+) -> Result<(), S::Error> {
+    for query in pages.queries() {
+        loop {
+            let (rows, mut done) = (rows_of(servers, &query).await?, Changes::default());
+            for sql in pages.statements(&rows) {
+                run_inner(servers, &sql, counting, &mut done).await?;
+            }
+            if rows.len() < query.rows_max || done.affected_rows == 0 {
+                break;
+            }
+        }
+    }
+    Ok(())
+}
+
+/// MySQL reports a duplicate that a cascade causes as error 1761, which names the parent.
+fn as_error_of_cascade<S: Servers>(error: S::Error, cascade: &Cascade) -> S::Error {
+    let converted = || {
+        let (parent, record) = cascade.copied_from.as_ref()?;
+        let text =
+            S::error_text(&error).filter(|_| S::error_code(&error) == Some(DUPLICATE_ENTRY))?;
+        let (child, key) = text.rsplit_once("' for key '")?.1.split_once('.')?;
+        Some(Refusal::CascadeDuplicate {
+            parent: parent.as_str().into(),
+            record: record.as_str().into(),
+            child: child.into(),
+            key: key.split('\'').next()?.into(),
+        })
+    };
+    converted().map_or(error, Into::into)
 }
 
 async fn run_in_lookups<S: Servers>(

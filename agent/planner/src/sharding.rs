@@ -55,7 +55,7 @@ pub use lookup::checked_table::{CheckedRow, CheckedTable};
 pub use passes::variables::{variable_values, variables_query};
 pub use plan::answer_key::answer_key;
 pub use plan::entries::{Entries, Leftovers};
-pub use plan::key_steps::{Cascade, KeyValues, UniqueCheck, UniqueSearch};
+pub use plan::key_steps::{Cascade, ChildPages, KeyValues, UniqueCheck, UniqueSearch};
 pub use plan::merged::{Merged, Page, ShortPage};
 pub use plan::probe::{Estimate, Explain, Probe};
 pub use plan::query::{Query, Reading, ResultColumn};

@@ -97,6 +97,15 @@ pub enum Refusal {
     NoParent(String),
     #[error("Cannot delete or update a parent row: a foreign key constraint fails ({0})")]
     HasChildren(String),
+    #[error(
+        "Foreign key constraint for table '{parent}', record '{record}' would lead to a duplicate entry in table '{child}', key '{key}'"
+    )]
+    CascadeDuplicate {
+        parent: Box<str>,
+        record: Box<str>,
+        child: Box<str>,
+        key: Box<str>,
+    },
     #[error("Foreign key cascade delete/update exceeds max depth of 15.")]
     CascadeTooDeep,
     /// Planning stopped at an unanswered question, which [`crate::sharding::route()`] returns instead of this error.
@@ -127,6 +136,7 @@ impl Refusal {
             Refusal::Duplicate { .. }
                 | Refusal::NoParent(_)
                 | Refusal::HasChildren(_)
+                | Refusal::CascadeDuplicate { .. }
                 | Refusal::CascadeTooDeep
         )
     }
@@ -146,6 +156,7 @@ impl Refusal {
             Refusal::Overtaken | Refusal::Duplicate { .. } => 1062,
             Refusal::HasChildren(_) => 1451,
             Refusal::NoParent(_) => 1452,
+            Refusal::CascadeDuplicate { .. } => 1761,
             Refusal::CascadeTooDeep => 3008,
             Refusal::KeyTooLong(_) => 1406,
             Refusal::OutOfRange { .. } => 1264,
@@ -172,6 +183,7 @@ impl Refusal {
             | Refusal::NullLookup { .. }
             | Refusal::Overtaken
             | Refusal::Duplicate { .. }
+            | Refusal::CascadeDuplicate { .. }
             | Refusal::HasChildren(_)
             | Refusal::NoParent(_) => b"23000",
             Refusal::ColumnCount(_) => b"21S01",

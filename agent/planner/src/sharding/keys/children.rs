@@ -3,22 +3,29 @@
 use vt_sql::{
     IgnoreCase,
     ddl::OnChange,
-    splice::quoted,
+    splice::{qualified, quoted},
     value::{Form, is_null},
 };
 
 use super::duties::{Duties, Event, changes_vindexes};
 use super::related::KeyedTable;
+use super::unique::list;
+use crate::sharding::catalog::column::{Column, ColumnKind};
 use crate::sharding::catalog::keys::ForeignKey;
 use crate::sharding::limits::KEYS_PER_STATEMENT;
-use crate::sharding::plan::key_steps::{Cascade, KeyValues};
+use crate::sharding::plan::key_steps::{Cascade, ChildPages, KeyValues};
 use crate::sharding::plan::query::{Item, Query};
-use crate::sharding::plan::{StepKind, WriteStep};
+use crate::sharding::plan::{Part, StepKind, WriteStep};
 use crate::sharding::refusal::{Refusal, construct};
-use crate::sharding::table::identity::condition;
+use crate::sharding::sql::literal::{Key, stored_literal};
+use crate::sharding::table::identity::{self, condition};
 
-/// The most children whose keys the router holds at each level of a cascade.
-const CASCADE_ROWS: u64 = 5_000;
+/// The most children that one statement of a cascade changes, if the router has to read them.
+const CASCADE_ROWS: u64 = 2_000;
+/// The most memory for the keys of [`ChildPages`], at each level of a cascade.
+const PAGE_BYTES: usize = 8 << 20;
+/// The memory for a value besides its characters, or for a whole number.
+const VALUE_BYTES: usize = 128;
 
 /// The referenced values of a parent row that the write removes.
 pub struct LostValues {
@@ -58,12 +65,27 @@ pub fn steps(
             }
             Some(event) => {
                 let values = copies.then(|| &lost[0].new[..]);
-                StepKind::Cascade(cascade(&child, &event, values, &filter)?)
+                let copied_from = values.map(|it| (parent.shown(), shown(parent, it)));
+                StepKind::Cascade(Cascade {
+                    copied_from,
+                    ..cascade(&child, &event, values, &filter)?
+                })
             }
         };
         steps.push(WriteStep::new(kind, false));
     }
     Ok(steps)
+}
+
+fn shown(table: &KeyedTable<'_, '_>, values: &[Vec<u8>]) -> String {
+    let options = table.statement.options;
+    let each = values
+        .iter()
+        .map(|it| match stored_literal(it, options, ColumnKind::Text) {
+            Key::Text(text) => String::from_utf8_lossy(&text).into_owned(),
+            _ => String::from_utf8_lossy(it).into_owned(),
+        });
+    Vec::from_iter(each).join("-")
 }
 
 fn has_trigger(table: &KeyedTable<'_, '_>, event: &Event) -> Result<bool, Refusal> {
@@ -108,7 +130,7 @@ fn cascade(
     values: Option<&[Vec<u8>]>,
     filter: &[u8],
 ) -> Result<Cascade, Refusal> {
-    let mut sql = match event {
+    let change = match event {
         Event::Update(columns) => {
             let set =
                 |name: &str, value: &[u8]| [&quoted(name.as_bytes())[..], b" = ", value].concat();
@@ -124,15 +146,89 @@ fn cascade(
         }
         _ => [b"DELETE FROM ", &child.path()[..]].concat(),
     };
-    sql.extend([b" WHERE ", filter].concat());
+    let mut sql = [&change[..], b" WHERE ", filter].concat();
     // A new value may equal the old one in the column's collation, so that a repetition would find the same rows.
     let is_read = changes_vindexes(child, event) || Duties::of(child, event)?.needs_rows();
-    let limit = (values.is_none() && is_read).then_some(CASCADE_ROWS);
-    sql.extend(
-        limit
-            .map(|it| format!(" LIMIT {it}"))
-            .unwrap_or_default()
-            .bytes(),
-    );
-    Ok(Cascade { sql, limit })
+    let mut pages = None;
+    if values.is_none() && is_read {
+        sql.extend(format!(" LIMIT {CASCADE_ROWS}").bytes());
+        pages = Some(Box::new(ChildPages::new(child, change, filter)?));
+    }
+    Ok(Cascade {
+        sql,
+        pages,
+        copied_from: None,
+    })
+}
+
+impl ChildPages {
+    fn new(child: &KeyedTable<'_, '_>, change: Vec<u8>, filter: &[u8]) -> Result<Self, Refusal> {
+        let names = child.routed(identity::columns)?;
+        let shards = child.keyspace.shards;
+        let count = if child.entry.is_in_first_shard() {
+            1
+        } else {
+            shards.len()
+        };
+        Ok(ChildPages {
+            shards: shards[..count].to_vec(),
+            table: child.name.clone(),
+            identity: child.find(&names)?.into_iter().cloned().collect(),
+            sharding: child.entry.sharding_columns().to_vec(),
+            change,
+            filter: filter.to_vec(),
+        })
+    }
+
+    fn names(&self) -> Vec<String> {
+        self.identity.iter().map(|it| it.name.clone()).collect()
+    }
+
+    /// For each shard, the query that locks its next children, and returns their keys. At most `rows_max` are returned.
+    pub fn queries(&self) -> impl Iterator<Item = Query> {
+        // A character has up to four bytes, which are written in hexadecimal.
+        let characters =
+            |it: &Column| it.size(0).unwrap_or(1_000) * usize::from(it.kind.is_string());
+        let width: usize = self
+            .identity
+            .iter()
+            .map(|it| VALUE_BYTES + 8 * characters(it))
+            .sum();
+        let (names, rows_max) = (self.names(), PAGE_BYTES / width);
+        let limit = format!(" LIMIT {rows_max} FOR UPDATE");
+        self.shards.iter().map(move |shard| {
+            let sql = [
+                b"SELECT ",
+                &list(&names)[..],
+                b" FROM ",
+                &qualified(&shard.schema, &self.table),
+                b" WHERE ",
+                &self.filter,
+                limit.as_bytes(),
+            ];
+            let part = Part::new(shard.set, shard.schema.clone(), sql.concat());
+            let mut query = Query::of_parts(vec![part], Item::all(&self.identity, &names));
+            query.rows_max = rows_max;
+            query
+        })
+    }
+
+    /// The statements that change the children with these keys.
+    pub fn statements(&self, rows: &[KeyValues]) -> impl Iterator<Item = Vec<u8>> {
+        let names = self.names();
+        rows.chunks(KEYS_PER_STATEMENT).map(move |rows| {
+            let keys = Vec::from_iter(rows.iter().map(Vec::as_slice));
+            let keys = condition(&names, &self.sharding, &keys);
+            // An earlier statement's cascades may have changed a row. IF() keeps MySQL from combining the two lists.
+            [
+                &self.change[..],
+                b" WHERE ",
+                &keys,
+                b" AND IF(",
+                &self.filter,
+                b", 1, 0)",
+            ]
+            .concat()
+        })
+    }
 }

@@ -32,6 +32,22 @@ pub struct UniqueCheck {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Cascade {
     pub sql: Vec<u8>,
-    /// The statement's LIMIT, if it has one. It is then repeated until it finds no row.
-    pub limit: Option<u64>,
+    /// Set if the statement has a LIMIT. It is then repeated until it finds no row.
+    pub pages: Option<Box<ChildPages>>,
+    /// For a cascade that copies new values: the parent table, and those values as MySQL's error 1761 shows them.
+    pub copied_from: Option<(String, String)>,
+}
+
+/// Reads the keys of very many children shard by shard. Each repetition of a statement with a LIMIT would read the rows
+/// of all earlier ones again, which InnoDB keeps until the commit.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ChildPages {
+    pub(crate) shards: Vec<Shard>,
+    pub(crate) table: Vec<u8>,
+    /// The columns that identify a row, and those of them that decide its shard.
+    pub(crate) identity: Vec<Column>,
+    pub(crate) sharding: Vec<String>,
+    /// The cascade's statement up to its WHERE, and its condition.
+    pub(crate) change: Vec<u8>,
+    pub(crate) filter: Vec<u8>,
 }
