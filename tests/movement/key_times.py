@@ -11,19 +11,19 @@ from .expect import equal
 from .session import HOST, Session
 from .stage import Stage, vschema_of
 
-INSERTS, PARENTS, CASCADE_ROWS = 500, 200, 1_000_000
+INSERTS, RUN, PARENTS, CASCADE_ROWS = 1000, 50, 200, 1_000_000
 CASCADE_SECONDS_MAX = 1800
 # Each table's further definitions, its sharding column, and the goal on one replica set and on two.
 TABLES = {
-    "plain": ("KEY (parent), KEY (code)", "id", ""),
-    "within_shard": ("KEY (code), FOREIGN KEY (parent) REFERENCES parent (id)", "parent", "1 and 1"),
-    "foreign_key": ("KEY (code), FOREIGN KEY (parent) REFERENCES parent (id) ON DELETE CASCADE", "id", "2 and 3"),
-    "unique_key": ("KEY (parent), UNIQUE (code)", "id", "2 and 3"),
+    "plain": ("KEY (parent), KEY (code)", "id", (1, 1)),
+    "within_shard": ("KEY (code), FOREIGN KEY (parent) REFERENCES parent (id)", "parent", (1, 1)),
+    "foreign_key": ("KEY (code), FOREIGN KEY (parent) REFERENCES parent (id) ON DELETE CASCADE", "id", (2, 3)),
+    "unique_key": ("KEY (parent), UNIQUE (code)", "id", (2, 3)),
 }
 
 
-def create(stage: Stage, sets: tuple[str, ...]) -> Session:
-    name = stage.keyspace("--sharded", "--shards=16", *(f"--replica-set={it}" for it in sets))
+def create(stage: Stage, sets: tuple[str, ...], shards: int) -> Session:
+    name = stage.keyspace("--sharded", f"--shards={shards}", *(f"--replica-set={it}" for it in sets))
     vschema = vschema_of(parent=("id", "hash"), leaf=("id", "hash"), **{table: (it[1], "hash") for table, it in TABLES.items()})
     stage.cluster.vtctl("vschema", "apply", "--keyspace", name, "-", stdin=json.dumps(vschema))
     session = stage.application(name, stage.cluster.primary())
@@ -33,13 +33,19 @@ def create(stage: Stage, sets: tuple[str, ...]) -> Session:
     return session
 
 
-def insert_ms(session: Session) -> dict[str, float]:
-    times: dict[str, list[float]] = {it: [] for it in TABLES}
-    for number, table in itertools.product(range(INSERTS), TABLES):
-        began = time.monotonic()
-        session.run(f"INSERT INTO {table} VALUES ({number}, {number * 7 % PARENTS}, {number})")
-        times[table].append(time.monotonic() - began)
-    return {table: median(it) * 1000 for table, it in times.items()}
+def insert_ms(session: Session) -> dict[tuple[str, bool], float]:
+    """The time by table, and by whether the row's parent is in the other half of the shards, as a second replica set has."""
+    times: dict[tuple[str, bool], list[float]] = {it: [] for it in itertools.product(TABLES, (False, True))}
+    is_high = [session.value(f"SELECT keyspace_id FROM hash WHERE id = {it}")[0] >= 0x80 for it in range(INSERTS)]
+    parents = {half: [it for it in range(PARENTS) if is_high[it] == half] for half in (False, True)}
+    # The tables take turns in runs, because what the router does after an answer delays the next statement.
+    for first, table in itertools.product(range(0, INSERTS, RUN), TABLES):
+        for number in range(first, first + RUN):
+            is_far = number % 2 == 0
+            choice, began = parents[is_high[number] != is_far], time.monotonic()
+            session.run(f"INSERT INTO {table} VALUES ({number}, {choice[number % len(choice)]}, {number})")
+            times[table, is_far].append(time.monotonic() - began)
+    return {kind: median(it) * 1000 for kind, it in times.items()}
 
 
 def peak_mib(pid: int) -> int:
@@ -60,13 +66,16 @@ def cascade(stage: Stage, session: Session) -> None:
     with Session(**address, database=session.value("SELECT DATABASE()"), read_timeout=CASCADE_SECONDS_MAX) as patient:
         patient.run("DELETE FROM within_shard", "DELETE FROM parent WHERE id = 0")
     equal(session.value("SELECT COUNT(*) FROM foreign_key WHERE parent = 0"), 0, "the children that are left")
-    print(f"a cascade over {CASCADE_ROWS} rows: {time.monotonic() - began:.0f} s, {peak_mib(agent) - before} MiB more in the agent; goal 64")
+    print(f"a cascade over {CASCADE_ROWS} rows: {time.monotonic() - began:.0f} s, the agent's memory grew from {before} to {peak_mib(agent)} MiB; goal 64 more")
 
 
 def measure(stage: Stage) -> None:
-    sessions = [create(stage, it) for it in ((MAIN,), (MAIN, SECOND))]
-    one, two = (insert_ms(it) for it in sessions)
-    print(f"{'INSERT':<14}{'one set':>10}{'ratio':>7}{'two sets':>11}{'ratio':>7}  goal")
-    for table, (*_, goal) in TABLES.items():
-        print(f"{table:<14}{one[table]:>7.2f} ms{one[table] / one['plain']:>7.2f}{two[table]:>8.2f} ms{two[table] / two['plain']:>7.2f}  {goal}", flush=True)
-    cascade(stage, sessions[1])
+    print(f"{'INSERT':<14}{'shards':>7}{'sets':>5}{'time':>10}{'ratio':>7}{'near parent':>13}{'far parent':>12}  goal")
+    for shards, sets in itertools.product((4, 16), ((MAIN,), (MAIN, SECOND))):
+        session = create(stage, sets, shards)
+        times = insert_ms(session)
+        means = {it: (times[it, False] + times[it, True]) / 2 for it in TABLES}
+        for table, (*_, goals) in TABLES.items():
+            ratio, near, far = (it / means["plain"] for it in (means[table], times[table, False], times[table, True]))
+            print(f"{table:<14}{shards:>7}{len(sets):>5}{means[table]:>7.2f} ms{ratio:>7.2f}{near:>13.2f}{far:>12.2f}  {goals[len(sets) - 1]}", flush=True)
+    cascade(stage, session)

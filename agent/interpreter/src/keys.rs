@@ -57,13 +57,7 @@ pub async fn first_duplicate<S: Servers>(
     lock: &str,
 ) -> Result<Option<Row>, S::Error> {
     for part in search.queries(rows, lock) {
-        // Without a LIMIT of its own, a UNION would obey the session's `sql_select_limit`.
-        let sql = [
-            b"SELECT * FROM (",
-            &part.text.bytes[..],
-            b") AS vt_rows LIMIT 1",
-        ]
-        .concat();
+        let sql = part.text.bytes.clone();
         if let Some(row) = servers.query(Some(&part), sql).await?.rows.pop() {
             return Ok(Some(row));
         }

@@ -166,8 +166,8 @@ async fn answer<S: Servers>(
 ) -> Result<Option<Answer>, S::Error> {
     let bytes_max = servers.catalog(scope).shipped_bytes_max();
     // Begin a transaction, so that the rows read while planning a write stay locked until the write is done.
-    if writes && matches!(question, Question::Rows(_) | Question::Attempt(_)) {
-        servers.begin().await?;
+    if writes && let Question::Rows(query) | Question::Attempt(query) = question {
+        servers.begin(query.parts.first()).await?;
     }
     Ok(match question {
         Question::Columns { keyspace, table } => {
@@ -209,7 +209,7 @@ async fn answer<S: Servers>(
             Some(lookup_rows(servers, scope, query, writes, bytes_max).await?)
         }
         Question::LockLookup(statements) => {
-            servers.begin().await?;
+            servers.begin(None).await?;
             let step = |it: &Vec<u8>| WriteStep::new(StepKind::Lookup(it.clone()), false);
             run_steps(servers, &Vec::from_iter(statements.iter().map(step)), None).await?;
             Some(Answer::Nothing)
@@ -234,7 +234,7 @@ async fn lookup_rows<S: Servers>(
 ) -> Result<Answer, S::Error> {
     // Without autocommit, this query would begin the client's transaction and leave its locks there.
     if writes || !servers.is_autocommit() {
-        servers.begin().await?;
+        servers.begin(None).await?;
     }
     let before = servers.set_lookups(Lookups::Inside);
     let found = literals(servers, Some(scope), query, bytes_max).await;
@@ -267,7 +267,7 @@ async fn uncommitted<S: Servers>(
     query: &Query,
     bytes_max: usize,
 ) -> Result<Answer, S::Error> {
-    servers.begin().await?;
+    servers.begin(None).await?;
     let before = servers.set_lookups(Lookups::Uncommitted);
     let answer = attempt(servers, scope, query, bytes_max).await;
     servers.set_lookups(before);

@@ -188,8 +188,8 @@ pub trait Servers {
         Ok(())
     }
 
-    /// Begins a transaction for the statement, unless one is open.
-    async fn begin(&mut self) -> Result<(), Self::Error>;
+    /// Begins a transaction for the statement, unless one is open. `first` is its first query, if that is known.
+    async fn begin(&mut self, first: Option<&Part>) -> Result<(), Self::Error>;
 
     /// Makes the statement's further reads use one snapshot on each server. This needs a transaction, which the caller
     /// ends after the last row. `first` is the part that runs next.

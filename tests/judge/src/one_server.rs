@@ -411,7 +411,7 @@ impl Servers for OneServer {
     }
 
     /// Does nothing, because the test has already begun a transaction.
-    async fn begin(&mut self) -> Result<(), End> {
+    async fn begin(&mut self, _: Option<&Part>) -> Result<(), End> {
         Ok(())
     }
 

@@ -330,8 +330,9 @@ impl Servers for Executor<'_> {
         Err(Refusal::Construct(what).into())
     }
 
-    async fn begin(&mut self) -> Result<(), Failure> {
-        self.begin_implicit(None).await.map(drop)
+    async fn begin(&mut self, first: Option<&Part>) -> Result<(), Failure> {
+        let first = first.map(|it| self.target_of(it)).transpose()?;
+        self.begin_implicit(first.as_ref()).await.map(drop)
     }
 
     async fn begin_snapshot(&mut self, first: Option<&Part>) -> Result<(), Failure> {

@@ -41,6 +41,8 @@ impl State {
                     (self.pins.state, self.reported_clock) = (true, Some(value.into()));
                     continue;
                 }
+                // MySQL reports the variable of the router's own hint. As a setting, it would cost the connection a reset.
+                b"lock_wait_timeout" if self.waits_briefly => continue,
                 b"sql_mode" => self.common.lex = self.common.lex.with_sql_mode(value),
                 b"character_set_client" => {
                     self.common.lex.charset = ClientCharset::from_name(value)

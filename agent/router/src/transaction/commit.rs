@@ -78,7 +78,12 @@ impl Transaction {
         let has_writer = own.has_written || members().any(|it| it.state.has_written);
         let are_branches = members().all(|it| it.state.xid().is_some());
         if std::mem::take(&mut own.relies_on_locks) && has_writer && are_branches {
-            own.has_written = true;
+            // A server that has not even got the START TRANSACTION has locked nothing.
+            let is_unused = own
+                .lease
+                .as_ref()
+                .is_some_and(|it| it.connection.deferred.begins);
+            own.has_written |= !is_unused;
             self.others
                 .iter_mut()
                 .filter(|it| is_member(it))

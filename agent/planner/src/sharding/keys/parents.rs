@@ -156,10 +156,19 @@ impl<'a> ParentSearch<'_, 'a> {
 
     /// Locks the rows with these values, and returns their values.
     fn lock(&self, by_shard: BTreeMap<usize, Vec<KeyValues>>) -> Result<&'a [KeyValues], Refusal> {
+        // DISTINCT makes MySQL use a temporary table.
+        let is_named = |name: &String| self.names.iter().any(|it| it.eq_ignore_case(name));
+        let mut keys = self.parent.keys()?.unique.iter();
+        let is_unique = keys.any(|it| it.is_plain && it.columns.iter().all(is_named));
+        let select: &[u8] = if is_unique {
+            b"SELECT "
+        } else {
+            b"SELECT DISTINCT "
+        };
         let parts = by_set(by_shard.iter().map(|(index, values)| {
             let shard = &self.parent.keyspace.shards[*index];
             let sql = [
-                b"SELECT DISTINCT ",
+                select,
                 &list(self.names)[..],
                 b" FROM ",
                 &qualified(&shard.schema, &self.parent.name),

@@ -68,7 +68,7 @@ impl UniqueSearch {
             quoted_name(&self.key),
             Vec::from_iter(shown).join(", ")
         );
-        by_set(self.shards.iter().enumerate().filter_map(|(index, shard)| {
+        let each = self.shards.iter().enumerate().filter_map(|(index, shard)| {
             let others = rows.iter().filter(|it| it.0 != index);
             let others = Vec::from_iter(others.map(|it| &it.1[..]));
             let query = [
@@ -80,7 +80,17 @@ impl UniqueSearch {
                 lock.as_bytes(),
             ];
             Some((shard, query.concat()))
-        }))
+        });
+        let each = Vec::from_iter(each);
+        let sets = Vec::from_iter(each.iter().map(|it| it.0.set));
+        let mut parts = by_set(each.into_iter());
+        for part in &mut parts {
+            // Without a LIMIT of its own, a UNION would obey the session's `sql_select_limit`.
+            if sets.iter().filter(|it| **it == part.set).count() > 1 {
+                part.text.push(b" LIMIT 1");
+            }
+        }
+        parts
     }
 
     fn query(&self, rows: &[(usize, KeyValues)], lock: &str) -> Query {
