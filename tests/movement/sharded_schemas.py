@@ -1,6 +1,7 @@
 """Shards an application's schema in place with the suggested vschema, and moves half of the shards to a second replica set.
 
-Every table has the few rows of `real_schemas`. Afterwards the application's writes must act as on a plain server.
+Every table has the few rows of `real_schemas`, and those of MOVEMENT_LARGE have many. These must have rows in every shard.
+Afterwards the application's writes must act as on a plain server.
 """
 
 import json
@@ -12,7 +13,7 @@ import pymysql
 
 from .cluster import SECOND, USER, VTCTL_SECONDS_MAX, Cluster
 from .copies import plain_server
-from .expect import Failure, equal, same_rows
+from .expect import Failure, equal, expect, same_rows
 from .names import quoted
 from .real_schemas import PLAIN_SETTINGS, ROWS, SESSION, Application, value
 from .session import Session
@@ -23,6 +24,8 @@ BROKEN_KEY, UNSUPPORTED = {1062, 1451, 1452, 1761, 1762}, 1235
 WRITES = 400
 # Magento's four shards have 1,400 tables, which take minutes to create.
 PATIENT = f"--timeout={VTCTL_SECONDS_MAX - 10}"
+LARGE_TABLES, LARGE_ROWS = os.environ.get("MOVEMENT_LARGE", "").split(), 4000
+SHARDS = ("-20", "20-40", "40-80", "80-c0", "c0-")
 SUGGEST_OPTIONS = os.environ.get("MOVEMENT_SUGGEST", "").split()
 
 
@@ -49,6 +52,36 @@ def compare(application: Application) -> None:
     for table in application.tables:
         sql = f"SELECT * FROM {quoted(table)}"
         same_rows(application.session.rows(sql), application.plain.rows(sql), f"table {table}")
+
+
+def enlarge(application: Application, table: str) -> None:
+    """Adds rows. Each refers to the row with its number in a large parent, and to one of the few in any other."""
+    parents = dict(
+        application.plain.rows(
+            "SELECT column_name, referenced_table_name FROM information_schema.key_column_usage "
+            f"WHERE table_schema = DATABASE() AND table_name = '{table}' AND referenced_table_name IS NOT NULL"
+        )
+    )
+    few = {quoted(column) for column, parent in parents.items() if parent not in LARGE_TABLES}
+
+    def cell(column: str, kind: str, number: int) -> str:
+        if column in few or kind.startswith(("date", "time")):
+            return value(kind, 1 + number % ROWS)
+        return f"'{number}'" if kind.endswith(("char", "text", "binary", "blob")) else value(kind, number)
+
+    columns = application.columns[table]
+    rows = ", ".join(f"({', '.join(cell(*it, number) for it in columns)})" for number in range(100, 100 + LARGE_ROWS))
+    application.run(f"INSERT IGNORE INTO {quoted(table)} ({', '.join(it for it, _ in columns)}) VALUES {rows}")
+    application.session.rows(f"ANALYZE TABLE {quoted(table)}")
+
+
+def check_spread(application: Application, large: list[str]) -> None:
+    shards = [application.stage.application(f"{application.name}:{it}") for it in SHARDS]
+    for table in large:
+        sql = f"SELECT COUNT(*) FROM {quoted(table)}"
+        counts = [it.value(sql) for it in shards]
+        print(f"    rows of {table} in the shards: {counts}")
+        expect(all(counts) and sum(counts) == application.plain.value(sql), f"table {table} must be spread over all shards")
 
 
 def record(application: Application, file: Path) -> None:
@@ -90,12 +123,16 @@ def play_schema(stage: Stage, socket: str, file: Path) -> str:
     application.run("SET foreign_key_checks = 0")
     for table in application.tables:
         application.run(application.insertion(table, list(range(1, ROWS + 1))))
+    large = [it for it in application.tables if it in LARGE_TABLES]
+    for table in large:
+        enlarge(application, table)
     application.run("SET foreign_key_checks = 1")
     entries = shard(application)
     # A session that has stopped its clock keeps its server connection, and loses it when the first shard moves.
     application.session = stage.application(application.name)
     application.session.run(SESSION)
     compare(application)
+    check_spread(application, large)
     same_rows(application.session.rows("SHOW FULL TABLES"), application.plain.rows("SHOW FULL TABLES"), "the tables and views")
     for table in application.dice.choices(application.tables, k=WRITES):
         application.write(table, application.relatives(table))
