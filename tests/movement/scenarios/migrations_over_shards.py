@@ -229,6 +229,8 @@ FAILING_ALTERS = (
     ("v INT, CONSTRAINT positive CHECK (v > 0) NOT ENFORCED", "1", "-1", "ALTER CHECK positive ENFORCED", 3819),
     ("v INT", "1", "1", "PARTITION BY RANGE (id) (PARTITION low VALUES LESS THAN (4))", 1526),
     ("v INT", "1", "1", "ADD w INT PARTITION BY LIST COLUMNS (id) (PARTITION low VALUES IN (4, NULL))", 1526),
+    ("v INT", "1", "1", "PARTITION BY RANGE (id) (PARTITION low VALUES LESS THAN (3), PARTITION lower VALUES LESS THAN (2))", 1493),
+    ("v INT", "1", "1", "DROP PRIMARY KEY, RENAME COLUMN v TO w PARTITION BY RANGE (w) (PARTITION low VALUES LESS THAN (4))", 1235),
     ("v INT", "1", "1000", "ADD w TINYINT DEFAULT (v)", 1264),
     ("v INT, g TINYINT AS (v) INVISIBLE", "1", "10", "MODIFY g TINYINT AS (v * 20)", 1264),
     ("v GEOMETRY", "POINT(1, 1)", "ST_SRID(POINT(1, 1), 4326)", "MODIFY v GEOMETRY SRID 0", 3643),
@@ -270,8 +272,8 @@ def an_alter_that_would_break_a_row_or_a_key_leaves_all_shards_as_they_were(stag
     equal(session.rows("TABLE parted"), [], "the rows after a failed exchange")
     session.run("INSERT INTO parted VALUES (1), (101), (102), (103), (105)")
     session.run("ALTER TABLE parted PARTITION BY LIST (id) (PARTITION low VALUES IN (1), PARTITION high VALUES IN (101, 102, 103, 105))")
-    with fails("no partition for value 1"):
-        session.run("ALTER TABLE parted REORGANIZE PARTITION low INTO (PARTITION low VALUES IN (2))")
+    session.run("CREATE TABLE bytes (id INT, b BINARY(3))", "ALTER VSCHEMA ON bytes ADD VINDEX hash(id)", "INSERT INTO bytes VALUES (1, 'a'), (4, 'a')")
+    session.run("ALTER TABLE bytes PARTITION BY LIST COLUMNS (b) (PARTITION padded VALUES IN ('a'))")
     session.run("CREATE TABLE word (w VARCHAR(9) COLLATE utf8mb4_de_pb_0900_ai_ci PRIMARY KEY)")
     with fails("equal in utf8mb4_de_pb"):
         session.run("ALTER VSCHEMA ON word ADD VINDEX words(w) USING unicode_loose_xxhash")

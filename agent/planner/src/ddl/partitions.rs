@@ -1,9 +1,9 @@
 //! Finds the rows that fit no partition of an ALTER TABLE. A temporary table cannot have partitions, so a
-//! [`Trial`](super::Trial) does not notice them.
+//! [`Trial`](super::Trial) does not notice them. The shard with such a row runs the statement first, and MySQL decides there.
 
 use vt_sql::{
     LexOptions,
-    ddl::{DdlStatement, Words},
+    ddl::{Action, DdlStatement, ItemKind, Name, Words},
     splice::qualified,
 };
 
@@ -12,8 +12,8 @@ use super::trial::plain_text;
 /// The rows for which new partitions by RANGE or LIST have no place.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct UnplacedRows {
-    /// What MySQL's error 1526 says of such a row, as SQL.
-    value: Vec<u8>,
+    /// Whether the statement also changes a column of the partitions, so that the present values say nothing.
+    pub are_unknown: bool,
     condition: Vec<u8>,
     /// The partitions that are reorganized, in parentheses. Empty if all are replaced.
     sources: Vec<u8>,
@@ -73,19 +73,30 @@ impl UnplacedRows {
             let each = Vec::from_iter(bounds.iter().flatten().map(equals));
             [b"NOT (", &each.join(&b" OR "[..])[..], b")"].concat()
         };
-        let value = if method.is(1, "COLUMNS") {
-            b"'from column_list'".to_vec()
-        } else {
-            tuple(&key)
+        let is_in_key = |name: &Name| {
+            let has = |part: &Words<'_>| {
+                part.positions()
+                    .any(|at| part.lowercase(at) == name.lowercase())
+            };
+            key.iter().any(has)
         };
+        let are_unknown = new.actions().any(|action| match action {
+            Action::Redefine(_, column) => is_in_key(&column.name),
+            Action::RenameColumn(_, name) => is_in_key(name),
+            Action::Add(items) => items
+                .iter()
+                .any(|it| matches!(&it.kind, ItemKind::Column(column) if is_in_key(&column.name))),
+            Action::Convert(_) => method.is(1, "COLUMNS"),
+            _ => false,
+        });
         Some(Self {
-            value,
+            are_unknown,
             condition,
             sources,
         })
     }
 
-    /// The query for one such row of a shard. It returns the value for error 1526.
+    /// The query for one such row of a shard.
     pub fn query(&self, schema: &str, table: &[u8]) -> Vec<u8> {
         let partition: &[u8] = if self.sources.is_empty() {
             b""
@@ -93,10 +104,8 @@ impl UnplacedRows {
             b" PARTITION "
         };
         [
-            b"SELECT CAST(",
-            &self.value[..],
-            b" AS BINARY) FROM ",
-            &qualified(schema, table),
+            b"SELECT /*+ SET_VAR(sql_big_selects = ON) */ 1 FROM ",
+            &qualified(schema, table)[..],
             partition,
             &self.sources,
             b" WHERE ",

@@ -106,9 +106,9 @@ impl<'a> DdlRun<'_, 'a> {
         } else {
             Box::pin(KeyValidator { run, vschema }.before(changes)).await?
         };
-        let order = self.order_of_shards(tables).await?;
+        let mut order = self.order_of_shards(tables).await?;
         if let [facts] = &all[..] {
-            Box::pin(self.check_rows(tables, facts, &order)).await?;
+            Box::pin(self.check_rows(tables, facts, &mut order)).await?;
         }
         self.change_vschema(&steps.before).await?;
         let skips_checks = keys.as_ref().is_some_and(|it| it.skips_checks);
@@ -168,12 +168,12 @@ impl<'a> DdlRun<'_, 'a> {
         Ok(order)
     }
 
-    /// Fails if a row would stop the ALTER in another shard than the one that begins.
+    /// Fails if a row would stop the ALTER in another shard than the one that begins, or lets that shard begin.
     async fn check_rows(
         &mut self,
         tables: &TableDdl,
         facts: &TableFacts,
-        order: &[usize],
+        order: &mut [usize],
     ) -> Result<(), Failure> {
         let (changes, entry) = (&tables.changes, tables.entry());
         // The copies of a reference table are equal.
@@ -186,14 +186,23 @@ impl<'a> DdlRun<'_, 'a> {
             &self.executor.state.common.lex,
         );
         let trial = Trial::of(sql, changes, facts, entry);
-        let filled = order
-            .iter()
-            .skip(1)
-            .filter(|it| facts.filled_shards.contains(it));
-        let shards = Vec::from_iter(filled.filter_map(|it| tables.shards.get(*it)));
-        self.check_partitions(facts, &shards).await?;
+        let filled = |order: &[usize]| {
+            let filled = order.iter().filter(|it| facts.filled_shards.contains(it));
+            Vec::from_iter(filled.filter_map(|it| tables.shards.get(*it)))
+        };
+        // If only the shard that begins has rows, nothing can fail after it.
+        if filled(order.get(1..).unwrap_or_default()).is_empty() {
+            return Ok(());
+        }
+        let shards = filled(order);
+        if let Some(found) = self.find_unplaced_row(facts, &shards).await? {
+            let is_it = |it: &usize| tables.shards[*it].schema == shards[found].schema;
+            let at = order.iter().position(is_it).unwrap_or(0);
+            order[..=at].rotate_right(1);
+        }
+        let others = filled(order.get(1..).unwrap_or_default());
         match trial {
-            Some(trial) => self.try_alter(&trial, facts, shards.into_iter()).await,
+            Some(trial) => self.try_alter(&trial, facts, others.into_iter()).await,
             None => Ok(()),
         }
     }

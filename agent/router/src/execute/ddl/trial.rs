@@ -1,7 +1,7 @@
 //! Runs the [`Trial`] of an ALTER TABLE in each shard that has rows, on connections of its own.
 
 use vt_planner::ddl::{TRIAL_TABLE, TableFacts, Trial, UnplacedRows};
-use vt_planner::sharding::Shard;
+use vt_planner::sharding::{Refusal, Shard};
 use vt_sql::splice::qualified;
 
 use super::DdlRun;
@@ -17,7 +17,6 @@ const TABLE_FULL: u16 = 1114;
 /// MySQL's errors for NULL in a column that becomes NOT NULL, with a copy and in place.
 const TRUNCATED: u16 = 1265;
 const INVALID_NULL: u16 = 1138;
-const NO_PARTITION: u16 = 1526;
 
 struct TrialConnection<'a> {
     worker: &'a Worker,
@@ -63,35 +62,40 @@ impl DdlRun<'_, '_> {
             .unwrap_or_default())
     }
 
-    /// Fails with MySQL's error if a row of one of these shards fits none of the new partitions.
-    pub(super) async fn check_partitions(
+    /// The position of the first of these shards with a row that seems to fit none of the new partitions.
+    pub(super) async fn find_unplaced_row(
         &mut self,
         facts: &TableFacts,
         shards: &[&Shard],
-    ) -> Result<(), Failure> {
+    ) -> Result<Option<usize>, Failure> {
         let (sql, options) = (&self.ddl.statements[0].sql, self.executor.state.common.lex);
         if !UnplacedRows::are_possible(sql, &options) {
-            return Ok(());
+            return Ok(None);
         }
-        for shard in shards {
+        for (at, shard) in shards.iter().enumerate() {
             let definition = self.definition_in(shard, facts).await?;
             let Some(rows) = UnplacedRows::of(sql, &definition, &options) else {
                 continue;
             };
-            let value = match self
+            if rows.are_unknown {
+                return Err(Refusal::Definition(format!(
+                    "this ALTER could stop halfway, at a row of {} that fits no partition once its column is changed; \
+                     change the column and the partitions in two statements",
+                    facts.name()
+                ))
+                .into());
+            }
+            match self
                 .value_in(shard, rows.query(&shard.schema, &facts.name))
                 .await
             {
-                Ok(Some(value)) => value.unwrap_or(b"NULL".to_vec()),
-                // An error, such as for a column that the same statement adds, is left to the ALTER itself.
-                Ok(None) | Err(Failure::Answer(_)) => continue,
+                Ok(Some(_)) => return Ok(Some(at)),
+                // A mistake in the statement is left to the ALTER itself.
+                Ok(None) | Err(Failure::Answer(RouterError::OfServer { .. })) => {}
                 Err(other) => return Err(other),
-            };
-            let value = String::from_utf8_lossy(&value);
-            let message = format!("Table has no partition for value {value}");
-            return Err(RouterError::of_server(NO_PARTITION, b"HY000", message).into());
+            }
         }
-        Ok(())
+        Ok(None)
     }
 
     /// Fails with MySQL's error if a row of one of these shards does not fit the new definition.
