@@ -38,8 +38,9 @@ def a_cascade_reaches_more_children_than_the_router_holds_at_once(stage: Stage) 
         f"INSERT INTO child SELECT i, CONCAT('child ', i), i % 5, 1 + (i % 20 = 0) FROM {numbers(12000)}",
         f"INSERT INTO leaf SELECT i, i * 7 FROM {numbers(900)}",
     )
-    for end in ("ROLLBACK", "COMMIT"):
-        pair.same("BEGIN", "DELETE FROM top WHERE id = 1", end, "SELECT id FROM child", "TABLE leaf")
+    for end, size in (("ROLLBACK", 1), ("COMMIT", "DEFAULT")):
+        pair.same(f"SET max_join_size = {size}", "BEGIN", "INSERT INTO child VALUES (0, '', 1, 2)", "DELETE FROM top WHERE id = 1", end)
+        pair.same("SET max_join_size = DEFAULT", "SELECT id FROM child", "TABLE leaf")
 
 
 @scenario(321)
@@ -47,14 +48,14 @@ def a_cascade_that_meets_a_duplicate_fails_as_in_mysql(stage: Stage) -> None:
     pair = Pair(
         stage,
         vschema_of(top=("id", "hash"), child=("id", "hash")),
-        "CREATE TABLE top (id INT PRIMARY KEY)",
-        "CREATE TABLE child (id INT PRIMARY KEY, top INT UNIQUE, FOREIGN KEY (top) REFERENCES top (id) ON UPDATE CASCADE)",
-        "INSERT INTO top VALUES (1)",
+        "CREATE TABLE top (id INT PRIMARY KEY, code INT UNIQUE)",
+        "CREATE TABLE child (id INT PRIMARY KEY, top INT UNIQUE, FOREIGN KEY (top) REFERENCES top (code) ON UPDATE CASCADE)",
+        "INSERT INTO top VALUES (7, 1)",
         "SET foreign_key_checks = 0",
         "INSERT INTO child VALUES (1, 1), (2, 2), (4, 3)",
         "SET foreign_key_checks = 1",
     )
-    pair.same("UPDATE top SET id = 2", "UPDATE top SET id = 3", "TABLE top", "TABLE child")
+    pair.same("UPDATE top SET code = 2", "UPDATE top SET code = 3, id = 8", "TABLE top", "TABLE child")
 
 
 @scenario(322)

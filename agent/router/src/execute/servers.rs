@@ -201,7 +201,7 @@ impl Servers for Executor<'_> {
     async fn query(&mut self, part: Option<&Part>, sql: Vec<u8>) -> Result<Rows, Failure> {
         let started = Instant::now();
         self.state.check_interrupt()?;
-        let statement = self.statement_at(part, sql)?;
+        let statement = self.statement_at(part, without_size_limit(self.state, sql))?;
         let (summary, answer) = self.require(&statement).await?;
         let capabilities = self.state.shared_capabilities();
         let result = TextResult::parse(&answer, capabilities).map_err(RouterError::from)?;
@@ -230,7 +230,7 @@ impl Servers for Executor<'_> {
     ) -> Result<u16, Failure> {
         let started = Instant::now();
         self.state.check_interrupt()?;
-        let statement = self.statement_at(part, sql)?;
+        let statement = self.statement_at(part, without_size_limit(self.state, sql))?;
         let request = self.request_for(&statement)?;
         let mut streams = Streams::default();
         let feed = streams.add(self.state.shared_capabilities());
@@ -492,6 +492,14 @@ impl Executor<'_> {
 fn hides_columns(state: &State) -> bool {
     let name = b"show_gipk_in_create_table_and_information_schema";
     state.has_setting(name, b"OFF")
+}
+
+/// The session's `max_join_size` is meant for its own queries, not for those by which the router checks a key.
+fn without_size_limit(state: &State, sql: Vec<u8>) -> Vec<u8> {
+    match state.setting(b"max_join_size") {
+        Some(_) => with_hint(sql, b"SET_VAR(sql_big_selects = ON)"),
+        None => sql,
+    }
 }
 
 /// Adds an optimizer hint to the first SELECT. It joins an existing hint comment, because MySQL reads only one.

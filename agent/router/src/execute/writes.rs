@@ -29,8 +29,19 @@ impl Executor<'_> {
                 ..
             }]
         );
-        let write =
-            async |this: &mut Self| this.run_atomically(&steps, plan.new_ids.as_ref()).await;
+        let run = async |this: &mut Self| this.run_atomically(&steps, plan.new_ids.as_ref()).await;
+        // MySQL's own cascades ignore `max_join_size`.
+        let lifts_limit = steps
+            .iter()
+            .any(|it| matches!(it.what, StepKind::Cascade(_)))
+            && self.state.setting(b"max_join_size").is_some();
+        let write = async |this: &mut Self| {
+            if lifts_limit {
+                Box::pin(this.with_setting((b"sql_big_selects", b"ON"), run)).await
+            } else {
+                run(this).await
+            }
+        };
         let mut changes = if plan.reads_clock && !is_single {
             self.at_one_time(write).await
         } else {

@@ -382,6 +382,14 @@ impl<'s, 'a> Change<'s, 'a> {
         }
     }
 
+    /// The row's values in these identifying columns after the change.
+    pub fn new_identity(&self, row: &MatchedRow<'_>, columns: &[String]) -> Vec<Vec<u8>> {
+        let each = self.identity.iter().zip(row.identity);
+        let each = each.filter(|it| columns.contains(it.0));
+        each.map(|(name, old)| self.new_value(row, name).unwrap_or(old).to_vec())
+            .collect()
+    }
+
     /// Whether the statement sets the column to DEFAULT.
     pub fn sets_default(&self, column: &str) -> bool {
         let mut assigned = self.assigned.iter();

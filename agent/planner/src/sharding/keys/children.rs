@@ -32,6 +32,8 @@ pub struct LostValues {
     pub old: KeyValues,
     /// The values that replace them. Empty if the row is deleted.
     pub new: KeyValues,
+    /// The row's primary key after the write, by which error 1761 names it.
+    pub record: KeyValues,
 }
 
 /// The steps to run after the write. Each cascade is a statement of its own, so the children's keys and lookups follow.
@@ -65,7 +67,7 @@ pub fn steps(
             }
             Some(event) => {
                 let values = copies.then(|| &lost[0].new[..]);
-                let copied_from = values.map(|it| (parent.shown(), shown(parent, it)));
+                let copied_from = copies.then(|| (parent.shown(), shown(parent, &lost[0].record)));
                 StepKind::Cascade(Cascade {
                     copied_from,
                     ..cascade(&child, &event, values, &filter)?

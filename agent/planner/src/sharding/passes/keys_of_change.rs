@@ -46,7 +46,7 @@ pub fn run(statement: &Statement<'_>, all: &[RoutedTable<'_>]) -> PassResult {
         rows: &rows,
         event: &event,
     };
-    let steps = write.children(&duties)?;
+    let steps = write.children(&duties, &change)?;
     let last = [write.checks(&duties)?, steps.clone()].concat();
     let is_update = event != Event::Delete;
     let has_own_parents = duties.parents.iter().any(|it| it.child == it.parent);
@@ -187,7 +187,12 @@ impl KeyedChange<'_, '_> {
     }
 
     /// The steps for the children of the values that the write removes.
-    fn children(&self, duties: &Duties<'_>) -> Result<Vec<WriteStep>, Refusal> {
+    fn children(
+        &self,
+        duties: &Duties<'_>,
+        change: &Change<'_, '_>,
+    ) -> Result<Vec<WriteStep>, Refusal> {
+        let primary = self.new.table.keys()?.primary();
         let mut steps = Vec::new();
         for key in &duties.children {
             let (names, mut lost) = (&key.parent_columns, Vec::new());
@@ -213,7 +218,11 @@ impl KeyedChange<'_, '_> {
                     let error = Refusal::HasChildren(key.describe(self.new.table.keyspace.name));
                     steps.push(WriteStep::new(StepKind::Fail(error), false));
                 }
-                lost.push(LostValues { old, new });
+                let record = match primary.filter(|_| !new.is_empty()) {
+                    Some(primary) => change.new_identity(row, &primary.columns),
+                    None => new.clone(),
+                };
+                lost.push(LostValues { old, new, record });
             }
             steps.extend(children::steps(&self.new.table, key, self.event, lost)?);
         }

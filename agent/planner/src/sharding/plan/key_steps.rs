@@ -34,7 +34,7 @@ pub struct Cascade {
     pub sql: Vec<u8>,
     /// Set if the statement has a LIMIT. It is then repeated until it finds no row.
     pub pages: Option<Box<ChildPages>>,
-    /// For a cascade that copies new values: the parent table, and those values as MySQL's error 1761 shows them.
+    /// For a cascade that copies new values: the parent table, and its row as MySQL's error 1761 shows them.
     pub copied_from: Option<(String, String)>,
 }
 
