@@ -65,7 +65,9 @@ def enlarge(application: Application, table: str) -> None:
     few = {quoted(column) for column, parent in parents.items() if parent not in LARGE_TABLES}
 
     def cell(column: str, kind: str, number: int) -> str:
-        if column in few or kind.startswith(("date", "time")):
+        if kind in ("datetime", "timestamp"):
+            return f"'2020-01-01' + INTERVAL {number} SECOND"
+        if column in few or kind in ("date", "time"):
             return value(kind, 1 + number % ROWS)
         return f"'{number}'" if kind.endswith(("char", "text", "binary", "blob")) else value(kind, number)
 

@@ -302,7 +302,9 @@ def a_hundred_children_of_one_parent_do_not_wait_for_each_other(stage: Stage) ->
 def a_primary_without_its_replicas_vouches_for_no_key(stage: Stage) -> None:
     """A primary that was cut off and replaced is such a one. The rows go to the first replica set, and the second only checks."""
     vschema = vschema_of(member=("id", "hash"), album=("id", "hash"), photo=("id", "hash"))
-    pair = Pair(stage, vschema, MEMBER, "CREATE TABLE album (id INT PRIMARY KEY)", PHOTO.format(""), "INSERT INTO album VALUES (4)")
+    # The counter of an AUTO_INCREMENT column is on the second replica set, and its write would wait before any check.
+    tables = [it.replace(" AUTO_INCREMENT", "") for it in (MEMBER, "CREATE TABLE album (id INT PRIMARY KEY)", PHOTO.format(""))]
+    pair = Pair(stage, vschema, *tables, "INSERT INTO album VALUES (4)")
     cluster = stage.cluster
     replicas = [int((cluster.local / "data" / it / "mysqld.pid").read_text()) for it in cluster.replicas(SECOND)]
     for table, values in (("member", "(1, 'ann')"), ("photo (id, album_id)", "(1, 4)")):
