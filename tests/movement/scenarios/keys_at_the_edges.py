@@ -62,10 +62,11 @@ def a_cascade_that_meets_a_duplicate_fails_as_in_mysql(stage: Stage) -> None:
 def an_event_that_waits_for_its_status_gets_it_when_it_moves(stage: Stage) -> None:
     name, admin = stage.keyspace(), stage.admin()
     statuses = f"SELECT status FROM information_schema.events WHERE SUBSTRING_INDEX(event_schema, '$', 1) = '{name}' ORDER BY event_name"
-    stage.application(name).run("CREATE TABLE spread (id INT PRIMARY KEY)", "CREATE EVENT c ON SCHEDULE EVERY 1 DAY DISABLE ON REPLICA DO DO 1")
+    pending = "DISABLE ON REPLICA" if stage.cluster.version >= (8, 2) else "DISABLE ON SLAVE"
+    stage.application(name).run("CREATE TABLE spread (id INT PRIMARY KEY)", f"CREATE EVENT c ON SCHEDULE EVERY 1 DAY {pending} DO DO 1")
     # The agent cannot log in as this definer, so the events stay as they are just after a failover.
     admin.run(*(f"CREATE EVENT {name}.{event} ON SCHEDULE EVERY 1 DAY {status} DO DO 1" for event, status in (("a", "ENABLE"), ("b", "DISABLE"))))
     until("the statuses are recorded", lambda: admin.value(f"SELECT COUNT(*) FROM vitrail.events WHERE schema_name = '{name}'") == 3)
-    admin.run(*(f"ALTER EVENT {name}.{it} DISABLE ON REPLICA" for it in "ab"))
+    admin.run(*(f"ALTER EVENT {name}.{it} {pending}" for it in "ab"))
     stage.shard(name, vschema_of(spread=("id", "hash"))).switch_and_complete()
     equal(admin.column(statuses), ["ENABLED", "DISABLED", "DISABLED"], "the statuses")
