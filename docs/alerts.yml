@@ -133,6 +133,12 @@ groups:
         for: 0s
         annotations:
           runbook: 'docs/monitoring.md#connectionsrefused'
+      - alert: QueryOverload
+        expr: 'vt_coordinator_findings{id="query-overload"} > 0'
+        for: 10s
+        labels: {severity: page}
+        annotations:
+          runbook: 'docs/monitoring.md#queryoverload'
       - alert: StatementsHeld
         expr: 'vt_router_held_statements > 0'
         for: 10s

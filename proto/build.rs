@@ -12,6 +12,7 @@ const FILES: &[&str] = &[
     "backups.proto",
     "workflows.proto",
     "certificates.proto",
+    "overload.proto",
     "records.proto",
     "agent.proto",
     "routing.proto",
@@ -31,7 +32,7 @@ const PRINTED: &str = "ClusterView ConnectedCertificate CoordinatorView Count Ev
     ListCertificatesResponse LostTransactions TableDifference TaskProblem TendStoreResponse";
 /// Protobuf messages that vtctl both prints unconverted and parses from files.
 const PRINTED_AND_READ: &str =
-    "FinishedEpoch Hold RestoreFacts Revocation RoutingRule RoutingRules Store";
+    "FinishedEpoch Hold QueryRule RestoreFacts Revocation RoutingRule RoutingRules Store";
 const NULL_IF_EMPTY: &str = r#"serialize_with = "null_if_empty""#;
 const SERDE_FIELDS: &[(&str, &str)] = &[
     ("Finding.replica_set", NULL_IF_EMPTY),

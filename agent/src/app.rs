@@ -3,12 +3,10 @@
 use std::{
     env,
     fs::{self, File},
-    io::ErrorKind,
-    net::{SocketAddr, TcpListener},
     path::{Path, PathBuf},
     pin::pin,
     sync::Arc,
-    time::{Duration, Instant},
+    time::Duration,
 };
 
 use anyhow::Context;
@@ -25,10 +23,8 @@ use vt_proto::{
     topology::{Endpoint, Tablet},
 };
 use vt_router::{
-    Router, RouterHandle, Tracing,
-    elsewhere::{Elsewhere, Questions, asking},
-    net::server_tls::ServerTls,
-    spans,
+    RouterHandle,
+    elsewhere::{Questions, asking},
     topology::Topology,
     users,
 };
@@ -39,15 +35,17 @@ use vt_tls::{
     role::Role,
 };
 
-use self::health::Health;
+use self::{
+    handover::{Entrance, Predecessor, Successor},
+    health::Health,
+    router::{claim_port, start_router, start_tracing, wait_until_free},
+};
 use crate::{
-    config::{self, Config},
+    config::Config,
     guard::lock_alone,
     http::{self, Pages},
     metrics::SupervisorMetrics,
-    mysqld::{
-        APP_USER, Layout, certificates::renew, error_log, passwords, server_metrics::ServerMetrics,
-    },
+    mysqld::{Layout, certificates::renew, error_log, passwords, server_metrics::ServerMetrics},
     requests::{
         Dispatcher,
         inspection::{Inspector, Problems, host_names},
@@ -55,7 +53,7 @@ use crate::{
     row_check::RowChecker,
     state_file::StateFile,
     supervisor::{Handle, Supervisor, host::Host, users::KnownUsers},
-    tasks::{Runner, replay::Archives},
+    tasks::Runner,
     uplink::{
         Connections,
         desired::Arrival,
@@ -67,83 +65,198 @@ use crate::{
 };
 
 pub mod files;
+pub mod handover;
 mod health;
 mod pending_passwords;
+mod router;
 mod tablet;
 
 /// The lock's name in the agent's data directory.
 const LOCK_FILE: &str = "agent.lock";
 /// How long sessions may continue after SIGTERM. It is below the stop timeouts of service managers.
 const DRAIN_LIMIT: Duration = Duration::from_secs(30);
+/// How long the sessions of a replaced agent may continue. Connection pools usually replace theirs within half of it.
+const RETIREMENT_LIMIT: Duration = Duration::from_secs(3_600);
+const RETIREMENT_PAUSE: Duration = Duration::from_millis(200);
 /// How long the agent's other tasks may take to stop.
 const STOP_LIMIT: Duration = Duration::from_secs(5);
 
-/// How long to wait for a port to become free. After that, another process is assumed to be listening on it.
-const PORT_CLOSE_TIME_MAX: Duration = Duration::from_secs(1);
-const PORT_LOOK_PAUSE: Duration = Duration::from_millis(20);
+/// Tasks that stop together.
+#[derive(Default)]
+struct Tasks {
+    cancel: CancellationToken,
+    all: JoinSet<()>,
+}
 
-/// Runs an agent until SIGTERM or SIGINT.
-pub async fn run(config: Config, config_path: PathBuf) -> anyhow::Result<()> {
-    prepare_directory(&config.data_dir)?;
-    let _lock = take_lock(&config.data_dir)?;
-    if let Some(section) = &config.router {
-        refuse_taken(section.listen).await?;
+impl Tasks {
+    async fn stop(mut self) {
+        self.cancel.cancel();
+        let ended = timeout(STOP_LIMIT, async {
+            while self.all.join_next().await.is_some() {}
+        });
+        if ended.await.is_err() {
+            tracing::warn!("timed out waiting for the agent's tasks to stop");
+        }
+        self.all.shutdown().await;
     }
-    let cancel = CancellationToken::new();
-    let mut tasks = JoinSet::new();
+}
+
+/// An agent that has started.
+struct Agent {
+    router: Option<RouterHandle>,
+    shared: Connections,
+    /// What the router needs. It goes on after the agent has been replaced.
+    of_router: Tasks,
+    others: Tasks,
+}
+
+/// Runs an agent until SIGTERM or SIGINT, or until it has been replaced and its clients have left. With `takes_over`,
+/// it replaces the agent that is running.
+pub async fn run(config: Config, config_path: PathBuf, takes_over: bool) -> anyhow::Result<()> {
+    prepare_directory(&config.data_dir)?;
+    let mut predecessor = None;
+    if takes_over {
+        files::check(&config).map_err(|errors| anyhow::anyhow!("{errors}"))?;
+        predecessor = Some(Predecessor::ask(&config.data_dir)?);
+    }
+    let lock = take_lock(&config.data_dir)?;
+    let entrance = Entrance::open(&config.data_dir);
+    // From here on the agent has child processes. A signal without a handler would leave them half started.
+    let mut stop_signal = pin!(catch_stop_signals()?);
+    let starting = start(
+        &config,
+        &config_path,
+        predecessor.as_ref(),
+        stop_signal.as_mut(),
+    );
+    let Some(mut agent) = Box::pin(starting).await? else {
+        return Ok(());
+    };
+    match predecessor {
+        Some(predecessor) => predecessor.dismiss(),
+        // This fails only if there is no service manager to notify.
+        None => drop(sd_notify::notify(&[sd_notify::NotifyState::Ready])),
+    }
+    tracing::info!("the agent is up");
+    let mut outcome = Ok(());
+    tokio::select! {
+        () = &mut stop_signal => drop(sd_notify::notify(&[sd_notify::NotifyState::Stopping])),
+        successor = entrance.successor() => {
+            outcome = agent.hand_over(successor, (lock, entrance)).await;
+            if outcome.is_ok() {
+                tokio::select! {
+                    () = agent.clients_left() => {}
+                    () = handover::orphaned(&config.data_dir) => {}
+                    () = stop_signal => {}
+                }
+            }
+        }
+    }
+    agent.stop().await;
+    outcome
+}
+
+impl Agent {
+    /// If the new agent fails to start, this one ends too, so that the service manager starts one the usual way.
+    async fn hand_over(
+        &mut self,
+        successor: Successor,
+        held: (File, Entrance),
+    ) -> anyhow::Result<()> {
+        tracing::info!("a new agent takes over; this one keeps only its clients");
+        self.shared.retired.cancel();
+        std::mem::take(&mut self.others).stop().await;
+        drop(held);
+        let listeners = self
+            .router
+            .as_ref()
+            .map_or(&[][..], RouterHandle::listeners);
+        let pid = successor
+            .let_start(listeners)
+            .await
+            .context("the new agent has not started")?;
+        drop(sd_notify::notify(&[sd_notify::NotifyState::MainPid(pid)]));
+        self.router.iter_mut().for_each(RouterHandle::retire);
+        Ok(())
+    }
+
+    async fn clients_left(&self) {
+        let left = async {
+            // The first pause is also for the threads, which may be accepting a last client.
+            sleep(RETIREMENT_PAUSE).await;
+            while self.router.as_ref().is_some_and(|it| it.connections() > 0) {
+                sleep(RETIREMENT_PAUSE).await;
+            }
+        };
+        drop(timeout(RETIREMENT_LIMIT, left).await);
+    }
+
+    /// Sessions are drained first, while the tablet is still supervised.
+    async fn stop(self) {
+        tracing::info!("stopping; mysqld keeps running");
+        if let Some(router) = self.router {
+            router.drain(DRAIN_LIMIT).await;
+        }
+        tokio::join!(self.others.stop(), self.of_router.stop());
+    }
+}
+
+/// `None`: a signal came first.
+async fn start(
+    config: &Config,
+    config_path: &Path,
+    predecessor: Option<&Predecessor>,
+    stop_signal: impl Future<Output = ()>,
+) -> anyhow::Result<Option<Agent>> {
+    let inherited = claim_port(config, predecessor).await?;
+    let (mut of_router, mut others) = (Tasks::default(), Tasks::default());
+    let (cancel, tasks) = (&others.cancel, &mut others.all);
     let mut registry = Registry::default();
     vt_process::register(&mut registry);
-    pending_passwords::register(&config, &mut registry);
-    passwords::follow(&config).await;
+    pending_passwords::register(config, &mut registry);
+    passwords::follow(config).await;
     // The TLS files are watched for changes as long as `live` exists.
-    let (incoming, live) = open_http_port(&config, &mut registry).await?;
-    let shared = Connections::new(&config, live.clone());
+    let (incoming, live) = open_http_port(config, &mut registry).await?;
+    let shared = Connections::new(config, live.clone());
 
     // The routing snapshots that coordinators have sent or confirmed. The users' MySQL accounts are synced to them.
     let snapshots = watch::Sender::new(Arc::default());
-    // From here on the agent has child processes. A signal without a handler would leave them half started.
-    let mut stop_signal = pin!(catch_stop_signals()?);
-    let own = (&config, config_path.as_path());
-    let starting = start_supervisor(
-        own,
-        known_users(&config, &snapshots)?,
-        shared.tasks.clone(),
-        &mut registry,
-        (&cancel, &mut tasks),
-    );
+    let own = (config, config_path);
+    let (users, line) = (known_users(config, &snapshots)?, shared.tasks.clone());
+    let starting = start_supervisor(own, users, line, &mut registry, (cancel, tasks));
     let supervised = tokio::select! {
         started = starting => started.context("cannot start the supervisor of mysqld")?,
         // The guard is then no child of the agent, and the wait for it can take a minute.
-        () = &mut stop_signal, if is_under_systemd() => return Ok(()),
+        () = stop_signal, if is_under_systemd() => return Ok(None),
     };
     let (topology, kept) = kept_topology(&config.data_dir, &shared);
     let (elsewhere, questions) = asking();
-    let tracing = start_tracing(&config, &mut registry, &cancel, &mut tasks)?;
-    let archives = tablet::archives(&config, &config_path, &shared.tasks)?;
-    let (live, others) = (live.as_ref(), (elsewhere, archives));
-    let router = start_router(&config, live, &topology, others, tracing, &mut registry)
+    let tracing = start_tracing(config, &mut registry, &of_router.cancel, &mut of_router.all)?;
+    let archives = tablet::archives(config, config_path, &shared.tasks)?;
+    let (live, inputs) = (live.as_ref(), (elsewhere, archives, tracing));
+    let router = start_router(config, live, (&topology, inherited), inputs, &mut registry)
         .context("cannot start the router")?;
     let handle = supervised.as_ref().map(|(handle, ..)| handle);
-    let rows = row_checker(&config, &shared, handle)?;
+    let rows = row_checker(config, &shared, handle)?;
     if let Some((handle, _, known)) = &supervised {
         shared.learn_cluster_id(known);
         let (parts, routing) = ((handle, &shared.tasks), (&topology, &snapshots));
-        tablet::start(own, parts, routing, (&cancel, &mut tasks))?;
+        tablet::start(own, parts, routing, (cancel, tasks))?;
     }
-    let health = Health::new(handle, router.as_ref(), &shared, &mut registry);
+    let mut health = Health::new(handle, router.as_ref(), &shared, &mut registry);
+    health.has_taken_over = predecessor.is_some();
     let parts = (health, handle, rows);
-    let problems = start_checks(&config, &topology, parts, &cancel, &mut tasks);
-    let mysqld = mysqld_metrics(&config, &mut registry);
+    let problems = start_checks(config, &topology, parts, cancel, tasks);
+    let mysqld = mysqld_metrics(config, &mut registry);
     let registry = Arc::new(registry);
     let inspector = Inspector::new(own, router.as_ref(), live, registry.clone(), problems)?;
-    let requests = Dispatcher::new(&config, inspector, router.as_ref(), &shared.tasks);
-    let (streams, link) = ((&shared, supervised.as_ref()), (name(&config), questions));
-    start_streams(streams, link, requests, (&cancel, &mut tasks));
+    let requests = Dispatcher::new(config, inspector, router.as_ref(), &shared.tasks);
+    let (streams, link) = ((&shared, supervised.as_ref()), (name(config), questions));
+    start_streams(streams, link, requests, (cancel, tasks), &mut of_router);
     // Watch the routing even without a router: mysqld needs the users' accounts for other hosts' routers.
     let publish = RoutingPublisher(topology.clone(), snapshots);
-    let routing = routing_watch(&config, &shared, router.as_ref(), publish, kept);
-    tasks.spawn(routing.run(cancel.clone()));
-    let (started, is_started) = watch::channel(false);
+    let routing = routing_watch(config, &shared, router.as_ref(), publish, kept);
+    of_router.all.spawn(routing.run(of_router.cancel.clone()));
     let shown = config.router.is_some().then(|| topology.clone());
     let pages = Pages {
         registry,
@@ -151,20 +264,14 @@ pub async fn run(config: Config, config_path: PathBuf) -> anyhow::Result<()> {
         reports: handle.map(|it| it.reports.clone()),
         coordinator: shared.connected.subscribe(),
         routing: Box::new(move || shown.as_ref().map(Topology::load)),
-        started: is_started,
     };
     tasks.spawn(http::serve(incoming, pages, cancel.clone()));
-    announce(&started);
-    stop_signal.await;
-    stop(router, cancel, tasks).await;
-    Ok(())
-}
-
-fn announce(started: &watch::Sender<bool>) {
-    started.send_replace(true);
-    // This fails only if there is no service manager to notify.
-    let _ = sd_notify::notify(&[sd_notify::NotifyState::Ready]);
-    tracing::info!("the agent is up");
+    Ok(Some(Agent {
+        router,
+        shared,
+        of_router,
+        others,
+    }))
 }
 
 /// Starts the systemd watchdog, and the host checks that are too slow to run during a coordinator's request.
@@ -326,6 +433,7 @@ fn start_streams(
     (router, questions): (String, Questions),
     requests: Arc<Dispatcher>,
     (cancel, tasks): (&CancellationToken, &mut JoinSet<()>),
+    of_router: &mut Tasks,
 ) {
     if let Some((handle, arrivals, _)) = supervised {
         let uplink = Uplink {
@@ -342,7 +450,9 @@ fn start_streams(
         questions,
         requests,
     };
-    tasks.spawn(link.run(supervised.is_some(), cancel.clone()));
+    of_router
+        .all
+        .spawn(link.run(supervised.is_some(), of_router.cancel.clone()));
 }
 
 async fn start_supervisor(
@@ -420,121 +530,6 @@ fn guard_program(config_path: &Path) -> anyhow::Result<Option<(PathBuf, PathBuf)
     Ok(Some((program, config)))
 }
 
-/// Starts the task that exports trace spans, so that the router's threads need not send them.
-fn start_tracing(
-    config: &Config,
-    registry: &mut Registry,
-    cancel: &CancellationToken,
-    tasks: &mut JoinSet<()>,
-) -> anyhow::Result<Option<Tracing>> {
-    let Some(section) = &config.tracing else {
-        return Ok(None);
-    };
-    let registry = registry.sub_registry_with_prefix("vt_router");
-    let (outlet, delivery) =
-        spans::open(&section.collector, name(config), registry).context("[tracing] collector")?;
-    tasks.spawn(delivery.run(cancel.clone()));
-    Ok(Some(Tracing {
-        outlet,
-        one_of: section.one_of,
-        tells_server: section.tell_server,
-    }))
-}
-
-fn start_router(
-    config: &Config,
-    live: Option<&Live>,
-    topology: &Topology,
-    (elsewhere, archives): (Elsewhere, Option<Archives>),
-    tracing: Option<Tracing>,
-    registry: &mut Registry,
-) -> anyhow::Result<Option<RouterHandle>> {
-    let Some(section) = &config.router else {
-        return Ok(None);
-    };
-    let backend = vt_router::Credentials {
-        user: APP_USER.to_owned(),
-        password: config.credentials.app.clone(),
-    };
-    let users = users::load(&section.users_file)?;
-    let mut routing = vt_router::Config::new(section.listen, users, backend);
-    routing.statement_time_max = section.statement_time_max;
-    routing.transaction_time_max = section.transaction_time_max;
-    let own_cell = config
-        .tablet
-        .as_ref()
-        .map(|(tablet, _)| tablet.alias.cell().clone());
-    routing.cell = section.cell.clone().or(own_cell);
-    routing.replica_lag_ms_max = section
-        .replica_lag_max
-        .map(|lag| u64::try_from(lag.as_millis()).unwrap_or(u64::MAX));
-    routing.client_write_time_max = section
-        .client_write_time_max
-        .unwrap_or(routing.client_write_time_max);
-    routing.no_scatter = section.no_scatter;
-    routing.has_short_path = !section.is_short_path_off;
-    routing.local_server = tablet::local_server(config);
-    routing
-        .keyspaces_by_sql
-        .clone_from(&section.keyspaces_by_sql);
-    routing.is_tls_required = section.is_tls_required;
-    if let Some(version) = &section.server_version {
-        routing.server_version.clone_from(version);
-    }
-    section.limits.apply(&mut routing);
-    section.audit.apply(&mut routing);
-    routing.read_wait = section.read_wait.unwrap_or(routing.read_wait);
-    routing.slow_statement = section.slow_statement;
-    routing.log_one_of = section.log_one_of;
-    routing.tracing = tracing;
-    routing.elsewhere = Some(elsewhere);
-    routing.archives = archives.map(|it| Arc::new(it) as _);
-    routing.tls = files::client_tls(section, live)?;
-    routing.server_tls = server_tls(config.server_tls, live)?;
-    let registry = registry.sub_registry_with_prefix("vt_router");
-    let started = Router::start(routing, topology.clone(), registry);
-    let handle = started.map_err(|error| {
-        anyhow::anyhow!(
-            "[router] listen: cannot bind {}: {error}; choose another address",
-            section.listen
-        )
-    })?;
-    tracing::info!(listen = %handle.local_address(), "the router listens");
-    Ok(Some(handle))
-}
-
-fn server_tls(wanted: config::ServerTls, live: Option<&Live>) -> anyhow::Result<ServerTls> {
-    match wanted {
-        config::ServerTls::Off => Ok(ServerTls::Off),
-        config::ServerTls::Encrypt => ServerTls::encrypt().context("TLS cannot be configured"),
-        config::ServerTls::Verify => {
-            let live = live.context("server_tls = \"verify\" without [tls]")?;
-            Ok(ServerTls::Verify(live.clone()))
-        }
-    }
-}
-
-/// Fails if the router's port is in use. The router's threads share their port, and would silently share it with
-/// another router of the same user, so this check uses a listener that does not share.
-async fn refuse_taken(listen: SocketAddr) -> anyhow::Result<()> {
-    wait_until_free(listen).await.map_err(|error| {
-        anyhow::anyhow!("[router] listen: cannot bind {listen}: {error}; choose another address")
-    })
-}
-
-/// Waits briefly for a port to be free: a killed agent closes its ports a moment after it releases its lock.
-async fn wait_until_free(listen: SocketAddr) -> std::io::Result<()> {
-    let deadline = Instant::now() + PORT_CLOSE_TIME_MAX;
-    loop {
-        match TcpListener::bind(listen) {
-            Err(error) if error.kind() == ErrorKind::AddrInUse && Instant::now() < deadline => {
-                sleep(PORT_LOOK_PAUSE).await;
-            }
-            result => return result.map(drop),
-        }
-    }
-}
-
 /// Creates the agent's data directory with mode 0750.
 fn prepare_directory(data_dir: &Path) -> anyhow::Result<()> {
     vt_store::create_folder(data_dir, 0o750)
@@ -568,22 +563,17 @@ fn catch_stop_signals() -> anyhow::Result<impl Future<Output = ()>> {
     })
 }
 
-/// Stops the agent. Sessions are drained first, while the tablet is still supervised.
-async fn stop(router: Option<RouterHandle>, cancel: CancellationToken, mut tasks: JoinSet<()>) {
-    tracing::info!("stopping; mysqld keeps running");
-    // This fails only if there is no service manager to notify.
-    let _ = sd_notify::notify(&[sd_notify::NotifyState::Stopping]);
-    if let Some(router) = router {
-        router.drain(DRAIN_LIMIT).await;
-    }
-    cancel.cancel();
-    let ended = timeout(STOP_LIMIT, async {
-        while tasks.join_next().await.is_some() {}
-    });
-    if ended.await.is_err() {
-        tracing::warn!("timed out waiting for the agent's tasks to stop");
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_second_agent_in_one_directory_is_refused() {
+        let directory = tempfile::tempdir().unwrap();
+        let first = take_lock(directory.path()).unwrap();
+        let error = take_lock(directory.path()).unwrap_err().to_string();
+        assert!(error.contains("another agent is using"), "{error}");
+        drop(first);
+        take_lock(directory.path()).unwrap();
     }
 }
-
-#[cfg(test)]
-mod tests;

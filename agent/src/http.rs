@@ -1,10 +1,10 @@
-//! Serves /metrics, /healthz, /readyz and a status page. All are read-only.
+//! Serves /metrics, /healthz, /readyz, /throttle and a status page. All are read-only.
 
 use std::{fmt::Write, net::SocketAddr, sync::Arc, time::Duration};
 
 use axum::{
     Router,
-    extract::State,
+    extract::{Path, State},
     http::{StatusCode, header},
     response::{Html, IntoResponse},
     routing::get,
@@ -43,8 +43,6 @@ pub struct Pages {
     pub coordinator: watch::Receiver<bool>,
     /// Returns the current routing snapshot, or `None` if there is no router.
     pub routing: Box<dyn Fn() -> Option<Arc<RoutingSnapshot>> + Send + Sync>,
-    /// Set once all components of the agent have been started.
-    pub started: watch::Receiver<bool>,
 }
 
 /// Binds the HTTP port, so that an unavailable port is reported immediately.
@@ -61,6 +59,7 @@ pub async fn serve(listener: Incoming, pages: Pages, cancel: CancellationToken) 
         .route("/metrics", get(metrics_page))
         .route("/healthz", get(|| async { "ok\n" }))
         .route("/readyz", get(ready))
+        .route("/throttle/{keyspace}", get(throttle))
         .with_state(Arc::new(pages));
     let serving =
         axum::serve(listener, app).with_graceful_shutdown(async move { cancel.cancelled().await });
@@ -79,20 +78,45 @@ async fn metrics_page(State(pages): State<Arc<Pages>>) -> impl IntoResponse {
     )
 }
 
-/// The agent is ready once everything has started and its mysqld, if it has one, is running.
+/// Pages are served once everything has started. The agent is ready then if its mysqld, if it has one, is running.
 async fn ready(State(pages): State<Arc<Pages>>) -> (StatusCode, String) {
     let report = newest(&pages);
-    let started = *pages.started.borrow();
-    let mysqld = report
-        .as_ref()
-        .is_none_or(|report| report.mysqld == MysqldState::Running);
-    match (started, mysqld) {
-        (true, true) => (StatusCode::OK, "ready\n".to_owned()),
-        (false, _) => (StatusCode::SERVICE_UNAVAILABLE, "starting\n".to_owned()),
-        (_, false) => (
+    if report.is_none_or(|report| report.mysqld == MysqldState::Running) {
+        (StatusCode::OK, "ready\n".to_owned())
+    } else {
+        (
             StatusCode::SERVICE_UNAVAILABLE,
             "mysqld does not answer\n".to_owned(),
-        ),
+        )
+    }
+}
+
+/// For batch jobs that ask before each chunk.
+async fn throttle(
+    State(pages): State<Arc<Pages>>,
+    Path(name): Path<String>,
+) -> (StatusCode, String) {
+    let Some(snapshot) = (pages.routing)() else {
+        return (
+            StatusCode::NOT_FOUND,
+            "this agent has no router: ask another\n".to_owned(),
+        );
+    };
+    let reason = match snapshot.keyspace(&name) {
+        None => {
+            return (
+                StatusCode::NOT_FOUND,
+                "there is no such keyspace\n".to_owned(),
+            );
+        }
+        Some(_) if !*pages.coordinator.borrow() => {
+            Some("no coordinator answers, so the lag is not known".to_owned())
+        }
+        Some(keyspace) => snapshot.reason_to_throttle(keyspace),
+    };
+    match reason {
+        Some(reason) => (StatusCode::TOO_MANY_REQUESTS, reason + "\n"),
+        None => (StatusCode::OK, "ok\n".to_owned()),
     }
 }
 

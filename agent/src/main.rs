@@ -43,7 +43,15 @@ struct ConfigArgs {
 #[derive(Subcommand)]
 enum Command {
     /// Run the agent (the default)
-    Run(ConfigArgs),
+    Run {
+        #[command(flatten)]
+        args: ConfigArgs,
+        /// Replace the running agent, which keeps its clients until they leave
+        #[arg(long)]
+        take_over: bool,
+    },
+    /// Start a new agent in place of the running one, without disconnecting clients; `systemctl reload vt-agent` runs this
+    Restart(ConfigArgs),
     /// Run the guard, the parent process of mysqld; started by the agent or by vt-mysqld.service
     Guard(ConfigArgs),
     /// Archive, back up or restore; started by the agent
@@ -79,13 +87,19 @@ enum Command {
 fn main() -> ExitCode {
     logging::end_at_panics();
     let cli = Cli::parse();
-    let command = cli.command.unwrap_or_else(|| {
-        Command::Run(cli.run.unwrap_or_else(|| ConfigArgs {
+    let command = cli.command.unwrap_or_else(|| Command::Run {
+        args: cli.run.unwrap_or_else(|| ConfigArgs {
             config: PathBuf::from("/etc/vitrail/agent.toml"),
-        }))
+        }),
+        take_over: false,
     });
     match command {
-        Command::Run(args) => with_config(args, run),
+        Command::Run { args, take_over } => {
+            with_config(args, |config, path| run(config, path, take_over))
+        }
+        Command::Restart(args) => with_config(args, |config, path| {
+            app::handover::restart(&config.data_dir, &path)
+        }),
         Command::Guard(args) => run_guard(&args),
         Command::Task { args, background } => with_config(args, |config, _| {
             logging::start(&config.log)?;
@@ -142,14 +156,14 @@ fn finish(result: anyhow::Result<()>) -> ExitCode {
     }
 }
 
-fn run(config: Config, path: PathBuf) -> anyhow::Result<()> {
+fn run(config: Config, path: PathBuf, takes_over: bool) -> anyhow::Result<()> {
     logging::start(&config.log)?;
     tokio::runtime::Builder::new_multi_thread()
         .worker_threads(CONTROL_THREADS)
         .enable_all()
         .build()
         .context("cannot start the async runtime")?
-        .block_on(Box::pin(app::run(config, path)))
+        .block_on(Box::pin(app::run(config, path, takes_over)))
 }
 
 /// The number of threads for the agent's control tasks. The router has threads of its own.

@@ -23,6 +23,7 @@ pub mod contended;
 pub mod error_log;
 pub mod incomplete_binlogs;
 pub mod init;
+pub mod load;
 pub mod lock_waits;
 pub mod lost;
 pub mod my_cnf;

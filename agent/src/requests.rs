@@ -121,6 +121,7 @@ impl Dispatcher {
             What::AlterVschema(_)
             | What::ChangeKeyspace(_)
             | What::Workflow(_)
+            | What::Overload(_)
             | What::FindDeadlocks(_) => return Err(UNSUPPORTED.to_owned()),
         }
         Ok(Some(answer))

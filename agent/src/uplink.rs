@@ -8,6 +8,7 @@ use std::sync::Arc;
 use futures_util::future::BoxFuture;
 use rand::seq::SliceRandom;
 use tokio::sync::watch;
+use tokio_util::sync::CancellationToken;
 use tonic::transport::Channel;
 use vt_proto::{
     cluster::{Kinship, kinship},
@@ -40,6 +41,8 @@ pub struct Connections {
     /// The tablet's gRPC channel to the leading coordinator, while it is connected.
     pub leader: watch::Sender<Option<Channel>>,
     pub tasks: TaskChannels,
+    /// Cancelled when another agent takes this one's place. Only the router goes on then.
+    pub retired: CancellationToken,
 }
 
 impl Connections {

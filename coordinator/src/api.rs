@@ -52,6 +52,7 @@ mod lost;
 mod outgoing;
 mod passwords;
 mod prepared;
+mod query_rules;
 mod requests;
 mod router_link;
 mod streams;

@@ -122,11 +122,14 @@ impl Console {
         let (mut view, path) = (ActivityView::default(), request.path.as_str());
         if path == "/" {
             view = self.api.survey.load().await;
-        } else if matches!(path, "/queries" | "/sessions" | "/do/end-session")
-            || path.starts_with("/keyspace/")
+        } else if matches!(
+            path,
+            "/queries" | "/sessions" | "/do/end-session" | "/do/block" | "/do/limit"
+        ) || path.starts_with("/keyspace/")
         {
             let asked = Request::new(GetActivityRequest {
                 since_start: field(request, "since") == "start",
+                only_previous: false,
             });
             let call = async {
                 view = self.api.get_activity(asked).await?.into_inner();

@@ -18,9 +18,11 @@ use vt_tls::live::Live;
 use crate::{metrics::Metrics, node::Handle, stores::Stores};
 
 pub mod history;
+pub mod overloads;
 pub mod targets;
 
 use history::History;
+use overloads::Overloads;
 use targets::Targets;
 
 const LOOK_INTERVAL: Duration = Duration::from_secs(1);
@@ -78,6 +80,7 @@ pub struct Monitor {
     pub stores: Arc<Stores>,
     /// This member's certificate and CAs. None without TLS.
     pub tls: Option<Live>,
+    pub overloads: Arc<Overloads>,
     last: Mutex<Arc<CurrentFindings>>,
     hosts: Mutex<Hosts>,
     table_problems: Mutex<TableProblems>,
@@ -90,6 +93,7 @@ impl Monitor {
         Self {
             stores,
             tls,
+            overloads: Arc::default(),
             last: Mutex::default(),
             hosts: Mutex::default(),
             table_problems: Mutex::default(),
@@ -132,6 +136,7 @@ impl Monitor {
                 &self.hosts(),
             );
             all.extend(table_findings(sight.core.state(), &self.table_problems()));
+            all.extend(self.overloads.findings());
             all.sort();
         }
         let mut kept = self.last.lock().unwrap_or_else(PoisonError::into_inner);

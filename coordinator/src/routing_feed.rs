@@ -239,6 +239,7 @@ mod tests {
                 has_keyspace_accounts: false,
                 atomic_commits: Default::default(),
                 lineage: 0,
+                busy: Vec::new(),
             })
         };
         Arc::new(RoutingSnapshot {
@@ -251,6 +252,7 @@ mod tests {
             replica_sets: names.into_iter().map(set).collect(),
             users: Vec::new(),
             revoked: Arc::default(),
+            query_rules: Arc::default(),
         })
     }
 

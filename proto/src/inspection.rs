@@ -5,6 +5,9 @@ use crate::{
     wire::{BusySession, StatementKind},
 };
 
+/// What follows the name of a router whose agent has been replaced.
+pub const PREVIOUS_ROUTER: &str = "/previous";
+
 /// The keyspace of a session's current database, which may also name a shard or a kind of tablet.
 pub fn keyspace_of(database: &str) -> &str {
     database.split(['@', ':', '/']).next().unwrap_or_default()
@@ -44,12 +47,13 @@ impl BusySession {
 }
 
 /// The sort orders for a list of statements: a name and a sort key. The first is the default.
-pub const ORDERS: [Order; 5] = [
-    ("total", |it| it.total_us),
+pub const ORDERS: [Order; 6] = [
+    ("total", StatementKind::cost_us),
     ("count", |it| it.count),
     ("p99", |it| it.p99_us),
     ("errors", |it| it.errors),
     ("rows", |it| it.rows),
+    ("new", |it| it.first_seen_unix_ms),
 ];
 pub type Order = (&'static str, fn(&StatementKind) -> u64);
 
@@ -59,6 +63,11 @@ impl StatementKind {
             "" => "(others)",
             text => text,
         }
+    }
+
+    /// The time that the statement has taken, or that connections were held for it if that is longer.
+    pub fn cost_us(&self) -> u64 {
+        self.total_us.max(self.held_us)
     }
 
     pub fn average_us(&self) -> u64 {
@@ -79,8 +88,8 @@ impl StatementKind {
         self.further_shards > 0
     }
 
-    /// This statement's total time as a percentage of `all_us`.
+    /// This statement's cost as a percentage of `all_us`.
     pub fn share(&self, all_us: u64) -> u64 {
-        (100.0 * self.total_us as f64 / all_us.max(1) as f64).round() as u64
+        (100.0 * self.cost_us() as f64 / all_us.max(1) as f64).round() as u64
     }
 }

@@ -27,6 +27,7 @@ pub mod keyrange;
 pub mod log_tail;
 pub mod moves;
 pub mod prepared;
+pub mod query_rule;
 pub mod report;
 pub mod requests;
 pub mod revocation;

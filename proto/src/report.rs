@@ -233,6 +233,7 @@ pub struct Report {
     pub differing_tables: Vec<String>,
     /// The host is short of CPU time, or the binlog dump threads are busy. A late response is then no sign of a failure.
     pub starved: bool,
+    pub load: crate::wire::ServerLoad,
     /// The longest wait for a metadata lock, or of the applier for a row lock. `None` if there is none or the agent
     /// does not check. It must not contain the text of statements, which may hold users' data.
     pub lock_queue: Option<Box<LockQueue>>,
@@ -286,6 +287,7 @@ impl Report {
             not_copied: Vec::new(),
             lacks_rows: false,
             starved: false,
+            load: Default::default(),
             lock_queue: None,
             differing_tables: Vec::new(),
             followed: None,

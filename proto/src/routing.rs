@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 mod delta;
 mod handover;
+mod load;
 
 pub use delta::{DeltaError, RoutingDelta, RoutingUpdate};
 pub use handover::Handover;
@@ -15,9 +16,10 @@ use crate::{
     epoch::{Epoch, Revision},
     ids::{KeyspaceName, ReplicaSetName, TabletAlias},
     keyrange::KeyRange,
+    query_rule::QueryRule,
     topology::{Endpoint, TabletKind},
     user::User,
-    wire::WorkflowRoute,
+    wire::{BusyTablet, WorkflowRoute},
 };
 
 /// The version of a routing snapshot. Versions are ordered by committed revision, then by health changes seen since.
@@ -139,6 +141,8 @@ pub struct ReplicaSetRoute {
     /// The last epoch in which a restore or an accepted data loss set the data back; zero if that never happened.
     pub lineage: u64,
     pub atomic_commits: crate::wire::AtomicCommits,
+    /// The tablets whose load is not normal.
+    pub busy: Vec<BusyTablet>,
 }
 
 /// Everything a router knows about the cluster.
@@ -154,6 +158,8 @@ pub struct RoutingSnapshot {
     pub users: Vec<Arc<User>>,
     /// The ids of revoked certificates, sorted.
     pub revoked: Arc<[String]>,
+    /// Sorted by id. Some may have expired.
+    pub query_rules: Arc<[QueryRule]>,
 }
 
 impl RoutingSnapshot {

@@ -83,6 +83,7 @@ pub fn report(
         not_copied: observed.not_copied.tables.clone(),
         lacks_rows: observed.not_copied.lacks_rows,
         starved: observed.starved,
+        load: Default::default(),
         lock_queue: None,
         differing_tables: Vec::new(),
         followed: follow::progress(observed, desired, step),

@@ -14,6 +14,7 @@ use crate::analysis::{Analysis, is_query};
 use crate::backend::Worker;
 use crate::backend::route::find_replica_set;
 use crate::error::{CommitError, RouterError};
+use crate::overload::work::Sort;
 use crate::rights::{self, tables, xa::has_reserved_format};
 use crate::state::{Database, Role, State};
 use crate::users::Needs;
@@ -182,9 +183,10 @@ impl<'a> Admission<'a> {
         }
     }
 
-    /// Enforces the user's limit on statements per second.
-    pub fn check_pace(&self) -> Result<(), RouterError> {
-        let Some(account) = &self.state.common.account else {
+    /// Enforces the user's limit on statements per second, but lets a transaction end and release its locks.
+    pub fn check_pace(&self, sort: Sort) -> Result<(), RouterError> {
+        let is_limited = !matches!(sort, Sort::End | Sort::Control);
+        let Some(account) = self.state.common.account.as_ref().filter(|_| is_limited) else {
             return Ok(());
         };
         match account.user.statements_per_second_max {

@@ -29,6 +29,7 @@ pub mod single;
 pub mod sink;
 pub mod streams;
 pub mod user_variable;
+pub mod watch;
 pub mod xa;
 
 use std::cell::RefCell;

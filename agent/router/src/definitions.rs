@@ -6,6 +6,7 @@ mod audit;
 mod cascades;
 mod entries;
 mod facts;
+mod holders;
 mod programs;
 mod proofs;
 mod renames;

@@ -2,12 +2,22 @@
 //!
 //! Errors from a server keep their own number and SQLSTATE.
 
+mod commit;
+mod overload;
+mod workflow;
+
 use thiserror::Error;
 use vt_planner::sharding::Refusal;
 use vt_sql::Unsupported;
-use vt_wire::error_code::{self, ErrorCode, NET_PACKET_TOO_LARGE, USER_LIMIT_REACHED};
+use vt_wire::error_code::{
+    self, ErrorCode, NET_PACKET_TOO_LARGE, USER_LIMIT_REACHED, WRONG_VALUE_FOR_VARIABLE,
+};
 use vt_wire::packet::{FrameError, put_packet};
 use vt_wire::response::ErrPacket;
+
+pub use self::commit::CommitError;
+pub use self::overload::OverloadError;
+pub use self::workflow::WorkflowError;
 
 /// The connection broke after the statement was sent, so it may or may not have run.
 pub const OUTCOME_UNKNOWN: ErrorCode = 9001;
@@ -35,6 +45,10 @@ pub const MEMORY_EXHAUSTED: ErrorCode = 9013;
 pub const TRANSACTION_TOO_LONG: ErrorCode = 9012;
 /// A transaction over several replica sets was committed on only some of them.
 pub const PARTLY_COMMITTED: ErrorCode = 9014;
+/// An operator's query rule has refused or stopped the statement.
+pub const QUERY_RULE: ErrorCode = 9015;
+/// The server is overloaded, so the router has held back or stopped this slow statement.
+pub const OVERLOADED: ErrorCode = 9016;
 /// The replica has not applied the session's writes, and the statement may not run on the primary instead.
 pub const REPLICA_BEHIND: ErrorCode = 9011;
 /// MySQL's ER_DB_CREATE_EXISTS.
@@ -49,9 +63,6 @@ const DEADLOCK: ErrorCode = 1213;
 
 /// MySQL's ER_LOCK_WAIT_TIMEOUT.
 pub const LOCK_WAIT_TIMEOUT: ErrorCode = 1205;
-/// MySQL's XAER_INVAL.
-const INVALID_XID: ErrorCode = 1398;
-const UNKNOWN_XID: ErrorCode = 1397;
 
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub enum RouterError {
@@ -143,6 +154,8 @@ pub enum RouterError {
     RoutingChanged(String),
     #[error(transparent)]
     Workflow(#[from] WorkflowError),
+    #[error(transparent)]
+    Overload(#[from] OverloadError),
     #[error(
         "vitrail: XA statements must run on the primary, and this session would send them to a replica; select the keyspace without @replica"
     )]
@@ -347,106 +360,6 @@ pub enum RouterError {
     },
 }
 
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum WorkflowError {
-    #[error(
-        "vitrail: keyspace {0} switched to other shards or servers before the statement was sent; run it again"
-    )]
-    SwitchedInStatement(String),
-    #[error(
-        "vitrail: keyspace {0} switched to other shards or servers, or to an altered table, so the transaction was rolled back; try restarting transaction"
-    )]
-    SwitchedInTransaction(String),
-    #[error(
-        "vitrail: keyspace {keyspace} is switching to other shards or servers, and has not finished within {waited_ms} ms; the statement was not sent"
-    )]
-    SwitchTooLong { keyspace: String, waited_ms: u64 },
-    #[error(
-        "vitrail: workflow {0} is copying these tables, so they cannot be changed; complete or cancel it first with `vtctl workflow`"
-    )]
-    InWorkflow(String),
-    #[error("vitrail: online schema change: {0}")]
-    Refused(String),
-    #[error("vitrail: this router has too many recordings running; {0}; end one of them")]
-    TooManyRecorders(&'static str),
-    #[error(
-        "vitrail: keyspace {0} has no new shards to rehearse; start `vtctl keyspace shard` first"
-    )]
-    NothingToRehearse(String),
-}
-
-impl WorkflowError {
-    fn code(&self) -> ErrorCode {
-        match self {
-            Self::SwitchedInStatement(_) => TABLE_DEFINITION_CHANGED,
-            Self::SwitchedInTransaction(_) => DEADLOCK,
-            Self::SwitchTooLong { .. } => NO_PRIMARY,
-            Self::InWorkflow(_) | Self::NothingToRehearse(_) => error_code::NOT_SUPPORTED_YET,
-            Self::Refused(_) | Self::TooManyRecorders(_) => error_code::UNKNOWN_ERROR,
-        }
-    }
-}
-
-/// Errors of atomic commits across replica sets.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum CommitError {
-    #[error(
-        "vitrail: the transaction was rolled back on all replica sets, because a step of its atomic commit failed: {0}"
-    )]
-    RolledBack(String),
-    #[error(
-        "vitrail: outcome unknown: the primary of {0} did not confirm the COMMIT; the transaction takes effect on all replica sets or on none; check which before you retry"
-    )]
-    Unknown(String),
-    #[error(
-        "vitrail: outcome unknown: the transaction is committed on {0}, but took too long to prove that of its other parts; they are committed unless somebody rolled them back by hand; check the data, and do not retry"
-    )]
-    Unproven(String),
-    #[error(
-        "vitrail: the transaction was rolled back, because transaction_mode is 'twopc' and {0} and {1} cannot commit it atomically; all their tablets need MySQL 8.4 or newer and a current vt-agent, and the session must not hold LOCK TABLES; or SET transaction_mode = 'multi'"
-    )]
-    Unsupported(String, String),
-    #[error(
-        "vitrail: this statement may commit a transaction that has written to several replica sets; send COMMIT or ROLLBACK as a statement of its own first"
-    )]
-    NotAlone,
-    #[error(
-        "vitrail: no consistent snapshot was opened, because an atomic commit at {0} did not finish in time; retry, and see: vtctl xa list {0}"
-    )]
-    SnapshotBlocked(String),
-    #[error(
-        "vitrail: the XA format id 5657682 is reserved for Vitrail's atomic commits; use another"
-    )]
-    ReservedFormat,
-    #[error("vitrail: cannot read this XID; write it as 'gtrid', 'bqual' and an integer format id")]
-    UnreadableXid,
-    /// The same error as MySQL returns for an unknown XID.
-    #[error("XAER_NOTA: Unknown XID")]
-    UnknownXid,
-    #[error(
-        "vitrail: XA COMMIT and XA ROLLBACK cannot be in one query with LOAD DATA LOCAL; send them separately"
-    )]
-    XaBesideUpload,
-    #[error("vitrail: the schema vitrail is internal, and no user can access it")]
-    InternalSchema,
-}
-
-impl CommitError {
-    fn code(&self) -> ErrorCode {
-        match self {
-            Self::RolledBack(_) => TRANSACTION_LOST,
-            Self::Unknown(_) | Self::Unproven(_) => OUTCOME_UNKNOWN,
-            Self::Unsupported(..) | Self::NotAlone | Self::XaBesideUpload => {
-                error_code::NOT_SUPPORTED_YET
-            }
-            Self::SnapshotBlocked(_) => LOCK_WAIT_TIMEOUT,
-            Self::ReservedFormat | Self::UnreadableXid => INVALID_XID,
-            Self::UnknownXid => UNKNOWN_XID,
-            Self::InternalSchema => error_code::TABLE_ACCESS_DENIED,
-        }
-    }
-}
-
 impl RouterError {
     /// Refuses something that sharded keyspaces do not support.
     pub(crate) fn construct(what: impl Into<String>) -> Self {
@@ -502,6 +415,7 @@ impl RouterError {
             Self::NoDatabase => error_code::NO_DATABASE_SELECTED,
             Self::VschemaUnchanged { .. } | Self::Keyspace { .. } => error_code::UNKNOWN_ERROR,
             Self::Workflow(error) => error.code(),
+            Self::Overload(error) => error.code(),
             Self::Commit(error) => error.code(),
             Self::Deadlock => DEADLOCK,
             Self::VexplainElsewhere | Self::VexplainUnknown => error_code::NOT_SUPPORTED_YET,
@@ -517,9 +431,8 @@ impl RouterError {
             | Self::MixedVariables => error_code::NOT_SUPPORTED_YET,
             Self::UnknownVariable(_) => error_code::UNKNOWN_SYSTEM_VARIABLE,
             Self::SessionVariable(_) => error_code::LOCAL_VARIABLE,
-            Self::WrongValue { .. } | Self::WrongChoice { .. } | Self::WrongDirective(_) => {
-                error_code::WRONG_VALUE_FOR_VARIABLE
-            }
+            Self::WrongValue { .. } | Self::WrongChoice { .. } => WRONG_VALUE_FOR_VARIABLE,
+            Self::WrongDirective(_) => WRONG_VALUE_FOR_VARIABLE,
             Self::KillUnknown(_) | Self::KillUnsure { .. } => error_code::NO_SUCH_THREAD,
             Self::KillAmbiguous { .. } | Self::KillExpression => error_code::NO_SUCH_THREAD,
             Self::KillDenied(_) => error_code::KILL_DENIED,

@@ -22,6 +22,7 @@ mod listener;
 mod local;
 pub mod net;
 pub mod observe;
+mod overload;
 mod pool;
 mod rewrite;
 mod rights;
@@ -34,7 +35,7 @@ mod transaction;
 pub mod users;
 
 use std::io;
-use std::net::SocketAddr;
+use std::net::{SocketAddr, TcpListener};
 use std::num::NonZeroU32;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
@@ -70,9 +71,12 @@ use self::observe::pulse::Pulses;
 use self::observe::recorder::Recorders;
 use self::observe::statement_log::LogFilter;
 use self::observe::statement_log::audit::Audit;
+use self::observe::top_statements::TopStatements;
+use self::overload::Overload;
 use self::pool::connect::Access;
 use self::state::variables::Defaults;
 use self::topology::Topology;
+use self::users::clients::Clients;
 use self::users::{Directory, FileUser};
 
 /// The default limit on a router's client connections. Each uses a few kilobytes while idle.
@@ -96,6 +100,8 @@ const DRAIN_PERIOD: Duration = Duration::from_millis(50);
 #[derive(Clone)]
 pub struct Config {
     pub listen: SocketAddr,
+    /// The listeners on that address of the agent that this one replaces.
+    pub inherited: Vec<Arc<TcpListener>>,
     /// Threads, each with a listener and a pool of its own; at least one.
     pub threads: usize,
     pub server_version: String,
@@ -157,6 +163,7 @@ impl Config {
     pub fn new(listen: SocketAddr, users: Vec<FileUser>, backend: Credentials) -> Self {
         Self {
             listen,
+            inherited: Vec::new(),
             threads: std::thread::available_parallelism().map_or(1, usize::from),
             server_version: SERVER_VERSION_DEFAULT.to_owned(),
             users,
@@ -195,6 +202,8 @@ impl Config {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Phase {
     Serving,
+    /// Another process accepts the new clients. The sessions go on as before.
+    Retired,
     /// Each session ends as soon as it has nothing open, such as a transaction.
     Draining,
     /// Sessions end now.
@@ -209,7 +218,8 @@ pub(crate) struct Shared {
     tls: Option<Tls>,
     is_tls_required: bool,
     server_version: String,
-    connections_max: usize,
+    clients: Arc<Clients>,
+    overload: Arc<Overload>,
     packet_length_max: usize,
     memory: Arc<Budget>,
     shipped_bytes_max: usize,
@@ -227,7 +237,7 @@ pub(crate) struct Shared {
     tracing: Option<Tracing>,
     metrics: Metrics,
     phase: watch::Sender<Phase>,
-    /// Whether `phase` is `Serving`. Reading that takes a lock which all threads share.
+    /// Whether `phase` is `Serving` or `Retired`. Reading that takes a lock which all threads share.
     is_serving: AtomicBool,
     has_short_path: bool,
     connections: AtomicUsize,
@@ -236,7 +246,7 @@ pub(crate) struct Shared {
     ddl_count: Arc<AtomicU64>,
     elsewhere: Option<Elsewhere>,
     archives: Option<Arc<dyn Archives>>,
-    digests: Digests,
+    digests: Arc<Digests>,
     pulses: Pulses,
     recorders: Arc<Recorders>,
     next_session: AtomicU64,
@@ -255,7 +265,7 @@ impl Router {
     ) -> io::Result<RouterHandle> {
         let metrics = Metrics::default();
         metrics.register(registry);
-        let listeners = listener::listen(config.listen, config.threads.max(1))?;
+        let listeners = listener::listen(config.listen, config.threads.max(1), &config.inherited)?;
         let audit = config
             .audit
             .map(|it| Audit::start(it, metrics.audit_lines_dropped.clone()));
@@ -270,7 +280,8 @@ impl Router {
             tls: config.tls,
             is_tls_required: config.is_tls_required,
             server_version: config.server_version,
-            connections_max: config.connections_max,
+            clients: Clients::new(config.connections_max),
+            overload: Arc::new(Overload::new(config.pool.connections * listeners.len())),
             packet_length_max: config.packet_length_max,
             memory: Budget::new(config.memory_max),
             shipped_bytes_max: config.shipped_bytes_max,
@@ -302,23 +313,26 @@ impl Router {
             ddl_count: Arc::default(),
             elsewhere: config.elsewhere,
             archives: config.archives,
-            digests: Digests::default(),
+            digests: Arc::default(),
             pulses: Pulses::default(),
             recorders: Arc::default(),
             next_session: AtomicU64::new(first_session()),
             session_ended: Notify::new(),
         });
+        let top = TopStatements::new(Arc::clone(&shared.digests), shared.topology.clone());
+        registry.register_collector(Box::new(top));
         Self::serve(shared, listeners)
     }
 
-    fn serve(
-        shared: Arc<Shared>,
-        listeners: Vec<std::net::TcpListener>,
-    ) -> io::Result<RouterHandle> {
+    fn serve(shared: Arc<Shared>, listeners: Vec<TcpListener>) -> io::Result<RouterHandle> {
         let (checker, checks) = elsewhere::checking();
         let mut checks = Some(checks);
         let mut handle = RouterHandle {
             local_address: listeners[0].local_addr()?,
+            listeners: listeners
+                .iter()
+                .map(TcpListener::try_clone)
+                .collect::<io::Result<_>>()?,
             checker,
             shared,
             threads: Vec::new(),
@@ -348,6 +362,8 @@ fn first_session() -> u64 {
 /// A running router. Dropping it stops the router at once.
 pub struct RouterHandle {
     local_address: SocketAddr,
+    /// Copies of the threads' listeners, for a successor.
+    listeners: Vec<TcpListener>,
     checker: Checker,
     shared: Arc<Shared>,
     threads: Vec<JoinHandle<()>>,
@@ -394,9 +410,20 @@ impl RouterHandle {
         self.shared.pulses.clone()
     }
 
-    fn enter(&self, phase: Phase) {
+    #[must_use]
+    pub fn listeners(&self) -> &[TcpListener] {
+        &self.listeners
+    }
+
+    /// Stops accepting connections. Those that are open go on until [`Self::drain`].
+    pub fn retire(&mut self) {
+        self.enter(Phase::Retired);
+    }
+
+    fn enter(&mut self, phase: Phase) {
+        self.listeners.clear();
         self.shared.phase.send_replace(phase);
-        let is_serving = phase == Phase::Serving;
+        let is_serving = matches!(phase, Phase::Serving | Phase::Retired);
         self.shared.is_serving.store(is_serving, Ordering::Release);
         self.shared.processlist.wake_all();
     }

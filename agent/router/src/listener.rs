@@ -3,7 +3,7 @@
 //! It never reads a MySQL packet.
 
 use std::io;
-use std::net::{SocketAddr, TcpStream};
+use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::pin::Pin;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -15,20 +15,23 @@ use tokio::task::{JoinHandle, spawn_local};
 
 use super::Phase;
 use super::Shared;
-use super::backend::Worker;
+use super::backend::{Worker, watch};
 use super::definitions::{self, Checks};
 use super::error::RouterError;
 use super::net::event_loop;
 use super::net::polled::Polled;
 use super::net::proxy::{NoHeader, read_header};
 use super::net::socket::{Channel, Socket};
+use super::net::turn::{Turn, Turns};
 use super::observe::deadlocks;
 use super::observe::processlist::Kill;
 use super::pool::{Pool, PoolLimits};
 use super::session::{End, KnownStatements, Session, new_worker};
 
 /// The listen backlog, sized for the burst of connections from an application that starts.
-const BACKLOG: i32 = 1024;
+const BACKLOG: i32 = 16_384;
+/// How many connections may be open beyond `clients_max`, to log in. Further ones wait in the listen queue.
+const LOGGING_IN_MAX: usize = 1_024;
 /// TCP keepalive: an idle client that has vanished is detected after this time and a few probes.
 const KEEPALIVE_TIME: Duration = Duration::from_secs(60);
 /// The pause after a failed accept (out of file descriptors), during which ending sessions may free some.
@@ -37,18 +40,25 @@ const ACCEPT_RETRY_PAUSE: Duration = Duration::from_millis(100);
 /// The size of the separate connection pool for sequences and table checks, per thread and server.
 const SIDE_CONNECTIONS_MAX: usize = 4;
 
-/// Opens `count` listeners on one address, between which the kernel spreads connections.
-pub fn listen(address: SocketAddr, count: usize) -> io::Result<Vec<std::net::TcpListener>> {
-    let first = listen_one(address)?;
-    let bound = first.local_addr()?;
-    let mut listeners = vec![first];
-    for _ in 1..count {
+/// Opens `count` listeners on one address, between which the kernel spreads connections. It takes over those of the
+/// previous agent, with the connections that wait in their queues.
+pub fn listen(
+    address: SocketAddr,
+    count: usize,
+    inherited: &[Arc<TcpListener>],
+) -> io::Result<Vec<TcpListener>> {
+    let taken = inherited.iter().take(count).map(|it| it.try_clone());
+    let mut listeners = taken.collect::<io::Result<Vec<_>>>()?;
+    while listeners.len() < count {
+        let bound = listeners
+            .first()
+            .map_or(Ok(address), TcpListener::local_addr)?;
         listeners.push(listen_one(bound)?);
     }
     Ok(listeners)
 }
 
-fn listen_one(address: SocketAddr) -> io::Result<std::net::TcpListener> {
+fn listen_one(address: SocketAddr) -> io::Result<TcpListener> {
     let socket = RawSocket::new(
         Domain::for_address(address),
         Type::STREAM,
@@ -63,18 +73,20 @@ fn listen_one(address: SocketAddr) -> io::Result<std::net::TcpListener> {
 }
 
 /// Runs one router thread until it is stopped and its sessions have ended. Only the first thread serves `checks`.
-pub fn run(
-    listener: std::net::TcpListener,
-    shared: Arc<Shared>,
-    checks: Option<Checks>,
-) -> io::Result<()> {
+pub fn run(listener: TcpListener, shared: Arc<Shared>, checks: Option<Checks>) -> io::Result<()> {
     // The loop drops the remaining sessions when it ends, which closes their clients' connections.
     event_loop::run(async {
         spawn_local(shared.pulses.clone().beat());
         if checks.is_some() {
             spawn_local(follow_routing(Arc::clone(&shared)));
             if let Some(leader) = shared.elsewhere.clone() {
-                spawn_local(deadlocks::watch(Arc::clone(&shared.processlist), leader));
+                spawn_local(deadlocks::watch(
+                    Arc::clone(&shared.processlist),
+                    leader.clone(),
+                ));
+                let (overload, digests) =
+                    (Arc::clone(&shared.overload), Arc::clone(&shared.digests));
+                spawn_local(watch::report(overload, digests, leader));
             }
         }
         serve(listener, shared, checks).await
@@ -106,7 +118,7 @@ async fn follow_routing(shared: Arc<Shared>) {
 }
 
 async fn serve(
-    listener: std::net::TcpListener,
+    listener: TcpListener,
     shared: Arc<Shared>,
     checks: Option<Checks>,
 ) -> io::Result<()> {
@@ -117,14 +129,18 @@ async fn serve(
         connections: SIDE_CONNECTIONS_MAX.min(shared.pool.connections),
         ..shared.pool
     };
-    let with_pool = |limits| {
-        let pool = Pool::new(limits, shared.access.clone(), metrics.clone());
+    let with_pool = |limits, overload| {
+        let pool = Pool::new(limits, shared.access.clone(), metrics.clone(), overload);
         new_worker(&shared, pool, (&digests, &metrics))
     };
     let worker = Rc::new(Worker {
-        side: Some(Box::new(with_pool(side_limits))),
-        ..with_pool(shared.pool)
+        side: Some(Box::new(with_pool(side_limits, None))),
+        ..with_pool(shared.pool, Some(Arc::clone(&shared.overload)))
     });
+    spawn_local(watch::watch(
+        Rc::clone(&worker),
+        Arc::clone(&shared.overload),
+    ));
     let sweepers = [&*worker, worker.side()]
         .map(|it| spawn_local(Rc::clone(&it.pool).sweep(shared.topology.clone())));
     if let Some(checks) = checks {
@@ -134,11 +150,11 @@ async fn serve(
             checks,
         ));
     }
-    let mut phase = shared.phase.subscribe();
+    let (mut phase, turns) = (shared.phase.subscribe(), Turns::default());
     while *phase.borrow_and_update() == Phase::Serving {
         tokio::select! {
-            accepted = std::future::poll_fn(|context| listener.poll_accept(context)) => match accepted {
-                Ok((stream, peer)) => if let Err(error) = accept((&worker, &known), &shared, stream, peer) {
+            (accepted, turn) = next_client(&listener, &turns, &shared) => match accepted {
+                Ok((stream, peer)) => if let Err(error) = accept((&worker, &known), &shared, (stream, peer), turn) {
                     tracing::debug!(%error, %peer, "a client disconnected before its session began");
                 },
                 Err(error) => {
@@ -149,7 +165,7 @@ async fn serve(
             _ = phase.changed() => {}
         }
     }
-    drop(listener);
+    listener.close();
     while *phase.borrow_and_update() != Phase::Stopped {
         if phase.changed().await.is_err() {
             break;
@@ -159,22 +175,36 @@ async fn serve(
     Ok(())
 }
 
+async fn next_client(
+    listener: &Polled<TcpListener>,
+    turns: &Turns,
+    shared: &Shared,
+) -> (io::Result<(TcpStream, SocketAddr)>, Turn) {
+    let turn = turns.next().await;
+    while shared.connections.load(Ordering::Relaxed) >= shared.clients.maximum + LOGGING_IN_MAX {
+        tokio::time::sleep(ACCEPT_RETRY_PAUSE).await;
+    }
+    (
+        std::future::poll_fn(|context| listener.poll_accept(context)).await,
+        turn,
+    )
+}
+
 fn accept(
     (worker, known): (&Rc<Worker>, &Rc<KnownStatements>),
     shared: &Arc<Shared>,
-    stream: TcpStream,
-    peer: SocketAddr,
+    (stream, peer): (TcpStream, SocketAddr),
+    turn: Turn,
 ) -> io::Result<()> {
     stream.set_nodelay(true)?;
     SockRef::from(&stream).set_tcp_keepalive(&TcpKeepalive::new().with_time(KEEPALIVE_TIME))?;
     let stream = Polled::new(stream.into())?;
     let count = Count::of_one_more(shared);
     shared.metrics.client_connections_accepted.inc();
-    let is_too_many = shared.connections.load(Ordering::Relaxed) > shared.connections_max;
     let (thread, shared) = ((Rc::clone(worker), Rc::clone(known)), Arc::clone(shared));
     event_loop::spawn(async move {
         // Boxed, so that the task does not keep memory for the setup while the session runs.
-        let opened = Box::pin(open(thread, shared, (stream, peer), is_too_many)).await;
+        let opened = Box::pin(open(thread, shared, (stream, peer), turn)).await;
         let Some((served, peer)) = opened else {
             return;
         };
@@ -196,13 +226,13 @@ async fn open(
     (worker, known): (Rc<Worker>, Rc<KnownStatements>),
     shared: Arc<Shared>,
     (stream, mut peer): (Polled, SocketAddr),
-    is_too_many: bool,
+    mut turn: Turn,
 ) -> Option<(Pin<Box<dyn Future<Output = End>>>, SocketAddr)> {
     let mut client = Channel::new(Socket::Plain(stream));
-    let mut refusal = is_too_many.then_some(RouterError::TooManyConnections);
+    let mut refusal = None;
     let mut proxy = None;
     if shared.proxies.iter().any(|it| it.contains(peer.ip())) {
-        match read_header(&mut client).await {
+        match turn.during(read_header(&mut client)).await {
             Ok(named) => proxy = named.map(|it| std::mem::replace(&mut peer, it)),
             Err(NoHeader::Gone) => return None,
             Err(NoHeader::Wrong(why)) => refusal = Some(RouterError::ProxyHeader(why)),
@@ -212,7 +242,7 @@ async fn open(
     let session = Session::new(worker, shared, client, (peer, proxy), id);
     let served: Pin<Box<dyn Future<Output = End>>> = match refusal {
         Some(error) => Box::pin(session.turn_away(error)),
-        None => Box::pin(session.serve(known)),
+        None => Box::pin(session.serve(known, turn)),
     };
     Some((served, peer))
 }

@@ -12,6 +12,7 @@ pub mod engine;
 mod explain;
 mod export;
 pub mod keyspaces;
+mod long_transactions;
 mod migrations;
 pub mod named_statements;
 pub mod processes;

@@ -7,3 +7,4 @@ pub mod proxy;
 pub mod server_tls;
 pub mod socket;
 pub mod tls;
+pub mod turn;

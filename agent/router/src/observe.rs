@@ -11,3 +11,5 @@ pub mod recorder;
 pub mod spans;
 pub mod statement_log;
 pub mod thread_counts;
+pub mod top_statements;
+mod window;

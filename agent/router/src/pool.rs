@@ -4,10 +4,12 @@
 
 pub mod align;
 pub mod bucket;
+mod checkout;
 pub mod connect;
 pub mod connection;
 pub mod insert_id;
 pub mod kill;
+pub mod limit;
 pub mod local_server;
 pub mod place;
 pub mod prepared;
@@ -15,24 +17,27 @@ pub mod settings;
 mod shares;
 mod wait_estimate;
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::time::{Instant, timeout_at};
+use tokio::time::Instant;
 use vt_proto::ids::ReplicaSetName;
 use vt_proto::routing::RoutingSnapshot;
 use vt_proto::topology::Endpoint;
 
-use self::bucket::{Bucket, Limit, PoolKey, Slot};
+use self::bucket::{Bucket, PoolKey};
+pub use self::checkout::CheckoutError;
 use self::connect::{Access, ConnectOptions, connect};
 use self::connection::{ConnectError, Connection};
-use self::place::ServerPlace;
+use self::limit::{Limit, Slot};
 use self::prepared::Contents;
 use self::shares::Shares;
 use super::observe::metrics::{Metrics, PoolState};
+use super::overload::Overload;
+use super::overload::usage::Usage;
 use super::topology::Topology;
 
 /// The default limit on connections from one router thread to one server.
@@ -43,12 +48,8 @@ pub const WAIT_TIME_DEFAULT: Duration = Duration::from_secs(5);
 pub const IDLE_TIME_DEFAULT: Duration = Duration::from_secs(60);
 /// The default maximum lifetime of a connection. A server's memory use per connection grows with its age.
 pub const LIFE_TIME_DEFAULT: Duration = Duration::from_secs(3600);
-/// A checkout fails at once if its estimated wait exceeds the limit by this factor, which allows for estimate errors.
-const HOPELESS_FACTOR: u32 = 2;
 /// How often idle connections are checked for expiry.
 const SWEEP_PERIOD: Duration = Duration::from_secs(5);
-/// A short wait for a pooled connection, long enough for another session's short statement to end.
-const BRIEF_WAIT: Duration = Duration::from_millis(20);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct PoolLimits {
@@ -70,22 +71,6 @@ impl Default for PoolLimits {
     }
 }
 
-/// Why no connection could be checked out.
-#[derive(Debug)]
-pub enum CheckoutError {
-    Connect(ConnectError),
-    /// All connections stayed in use for the whole wait time.
-    Exhausted {
-        size: usize,
-    },
-    /// The queue is so long that waiting would exceed the time limit.
-    Hopeless {
-        size: usize,
-        waiting: usize,
-        expected: Duration,
-    },
-}
-
 #[derive(Debug)]
 pub struct Pool {
     limits: PoolLimits,
@@ -96,13 +81,24 @@ pub struct Pool {
     shares: RefCell<Shares>,
     /// The limit on connections for KILL. It is separate, because the pool's connections may all be in use.
     kills: Rc<Limit>,
+    /// The KILL connections that are on their way to the next waiter.
+    spare_kills: RefCell<Vec<(Endpoint, Box<Connection>)>>,
+    /// `None` in the small pool for the router's own statements, which are never held back.
+    overload: Option<Arc<Overload>>,
+    /// Whether a server's connections are nearly used up, or slow statements are held back.
+    pub is_crowded: Cell<bool>,
     /// The statements that this thread's sessions have prepared.
     pub contents: RefCell<Contents>,
 }
 
 impl Pool {
     #[must_use]
-    pub fn new(limits: PoolLimits, access: Access, metrics: Metrics) -> Rc<Self> {
+    pub fn new(
+        limits: PoolLimits,
+        access: Access,
+        metrics: Metrics,
+        overload: Option<Arc<Overload>>,
+    ) -> Rc<Self> {
         let (buckets, servers) = (RefCell::default(), RefCell::default());
         let kills = Limit::new(kill::KILLS_MAX, metrics.pool_gauge(PoolState::open));
         Rc::new(Self {
@@ -113,6 +109,9 @@ impl Pool {
             servers,
             shares: RefCell::default(),
             kills,
+            spare_kills: RefCell::default(),
+            overload,
+            is_crowded: Cell::new(false),
             contents: RefCell::default(),
         })
     }
@@ -134,14 +133,22 @@ impl Pool {
         if let Some(limit) = self.servers.borrow().get(endpoint) {
             return Rc::clone(limit);
         }
-        let limit = Limit::new(
+        let limit = Limit::with_usage(
             self.limits.connections,
             self.metrics.pool_gauge(PoolState::open),
+            self.overload
+                .as_ref()
+                .map(|it| Usage::new(it.server(endpoint))),
         );
         self.servers
             .borrow_mut()
             .insert(endpoint.clone(), Rc::clone(&limit));
         limit
+    }
+
+    /// The limit for each server that the pool has used.
+    pub fn servers(&self) -> Vec<Rc<Limit>> {
+        self.servers.borrow().values().cloned().collect()
     }
 
     /// The connection limit of one keyspace on a server. `None`: it may use all of the pool's connections.
@@ -155,109 +162,10 @@ impl Pool {
         shares.of(snapshot, server, keyspace, self.limits.connections)
     }
 
-    /// Lends a connection, not yet set to the session's state. Prefers the session's last one, then an unowned one, a
-    /// new one, and the longest idle. One deadline covers the waits for the keyspace's quota and for the connection.
-    /// With `is_brief` it waits for `BRIEF_WAIT` at most.
-    pub async fn checkout(
-        &self,
-        place: &ServerPlace,
-        session: u64,
-        is_brief: bool,
-    ) -> Result<Box<Connection>, CheckoutError> {
-        let mut deadline = is_brief.then(|| Instant::now() + BRIEF_WAIT);
-        let share = match &place.share {
-            Some(share) => Some(self.enter_share(share, &mut deadline).await?),
-            None => None,
-        };
-        let (bucket, limit) = (&place.bucket, &place.bucket.limit);
-        let (mut has_turn, mut has_waited) = (limit.may_pass(), false);
-        let mut connection = loop {
-            if has_turn {
-                if let Some(connection) = bucket.take_own(session).or_else(|| bucket.take_unowned())
-                {
-                    break connection;
-                }
-                if let Some(slot) = limit.reserve() {
-                    break Box::pin(self.connect(bucket, place.schema.as_ref(), slot)).await?;
-                }
-                if let Some(connection) = bucket.take_oldest() {
-                    break connection;
-                }
-                if self.close_idle_of_other_keys(&bucket.key.endpoint) {
-                    continue;
-                }
-            }
-            Box::pin(self.wait_for_turn(limit, has_waited, &mut deadline)).await?;
-            (has_turn, has_waited) = (true, true);
-        };
-        connection.share = share;
-        Ok(connection)
-    }
-
-    /// Like `checkout`, if the connection that it would choose is idle and `adopt` takes it.
-    pub fn lend_at_once(
-        &self,
-        place: &ServerPlace,
-        session: u64,
-        adopt: impl FnOnce(&mut Connection) -> bool,
-    ) -> Option<Box<Connection>> {
-        let (bucket, share) = (&place.bucket, place.share.as_ref());
-        if !bucket.limit.may_pass() || share.is_some_and(|it| !it.may_pass()) {
-            return None;
-        }
-        let mut connection = bucket.take_if(session, adopt)?;
-        connection.share = share.and_then(Limit::reserve);
-        Some(connection)
-    }
-
-    async fn enter_share(
-        &self,
-        share: &Rc<Limit>,
-        deadline: &mut Option<Instant>,
-    ) -> Result<Slot, CheckoutError> {
-        let (mut has_turn, mut has_waited) = (share.may_pass(), false);
-        loop {
-            if has_turn && let Some(slot) = share.reserve() {
-                return Ok(slot);
-            }
-            Box::pin(self.wait_for_turn(share, has_waited, deadline)).await?;
-            (has_turn, has_waited) = (true, true);
-        }
-    }
-
-    async fn wait_for_turn(
-        &self,
-        limit: &Rc<Limit>,
-        has_waited: bool,
-        deadline: &mut Option<Instant>,
-    ) -> Result<(), CheckoutError> {
-        let until = match *deadline {
-            Some(until) => until,
-            None => *deadline.insert(self.may_wait_until(limit)?),
-        };
-        let (mut waiter, began) = (limit.wait(has_waited), Instant::now());
-        let turn = timeout_at(until, waiter.turn()).await;
-        self.metrics
-            .pool_wait_seconds
-            .inc_by(began.elapsed().as_secs_f64());
-        turn.map_err(|_| CheckoutError::Exhausted {
-            size: limit.maximum(),
-        })
-    }
-
-    /// The deadline for a wait that starts now. Fails at once if the expected wait is far too long.
-    fn may_wait_until(&self, limit: &Limit) -> Result<Instant, CheckoutError> {
-        let now = Instant::now();
-        let wait = self.limits.wait;
-        let (waiting, expected) = limit.queue(now);
-        match expected.filter(|expected| *expected > wait * HOPELESS_FACTOR) {
-            Some(expected) => Err(CheckoutError::Hopeless {
-                size: limit.maximum(),
-                waiting,
-                expected,
-            }),
-            None => Ok(now + wait),
-        }
+    /// The limits of the keyspaces that share a server.
+    #[must_use]
+    pub fn shares_of(&self, endpoint: &Endpoint) -> Vec<Rc<Limit>> {
+        self.shares.borrow().of_server(endpoint)
     }
 
     /// Opens a connection in the background that a session will need soon. If that fails, the session opens one later.
@@ -285,7 +193,7 @@ impl Pool {
         bucket: &Bucket,
         schema: Option<&Rc<str>>,
         slot: Slot,
-    ) -> Result<Box<Connection>, CheckoutError> {
+    ) -> Result<Box<Connection>, ConnectError> {
         let options = ConnectOptions {
             endpoint: bucket.key.endpoint.clone(),
             login: bucket.key.login.clone(),
@@ -293,9 +201,7 @@ impl Pool {
             collation: bucket.key.collation,
             schema: schema.cloned(),
         };
-        connect(options, &self.access, slot)
-            .await
-            .map_err(CheckoutError::Connect)
+        connect(options, &self.access, slot).await
     }
 
     /// How many of the connections to a server are in use, and how many sessions wait for one.
@@ -317,11 +223,15 @@ impl Pool {
         // Do not reuse a connection that gained a default schema (it cannot be unset) or whose rights are outdated.
         let is_fit = connection.schema.is_some() == bucket.key.has_schema
             && bucket.has_login_of(&connection)
-            && connection.deferred.statements.is_empty();
+            && connection.deferred.statements.is_empty()
+            && !connection.slot.limit().is_exceeded();
         if !is_fit || !connection.is_at_boundary() || connection.is_old(self.limits.life, now) {
             return;
         }
         connection.share = None;
+        if let Some(seat) = &connection.seat {
+            seat.set(None);
+        }
         connection.channel.rest();
         connection.last_used = now;
         let limit = Rc::clone(connection.slot.limit());
@@ -362,6 +272,7 @@ impl Pool {
     /// Closes the connections that are too old or have been idle too long.
     fn close_expired(&self) {
         let now = Instant::now();
+        drop(self.spare_kills.take());
         let mut stale = Vec::new();
         self.buckets.borrow_mut().retain(|_, bucket| {
             stale.extend(bucket.take_stale(now, self.limits.idle));

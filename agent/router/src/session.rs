@@ -8,7 +8,9 @@ mod client;
 mod detour;
 mod handshake;
 mod incoming;
+mod limits;
 mod memory;
+mod postponed;
 mod prepared;
 mod query;
 mod rehearsal;
@@ -51,6 +53,7 @@ pub use self::worker::new_worker;
 use super::Shared;
 use super::account::renew_account;
 use super::admission::Admission;
+use super::backend::settle::release_diagnostics;
 use super::backend::sink::Goal;
 use super::backend::{Failure, Request, Worker};
 use super::error::RouterError;
@@ -61,6 +64,7 @@ use super::local::processes::Processes;
 use super::local::recording::Recording;
 use super::local::status::show_status;
 use super::net::socket::{Channel, give_back};
+use super::net::turn::Turn;
 use super::observe::digests::DigestId;
 use super::observe::metrics::QueryKind;
 use super::observe::processlist::Kill;
@@ -91,6 +95,7 @@ pub struct Session {
     switches: Switches,
     recording: Recording,
     rehearsal: Option<Box<rehearsal::Rehearsal>>,
+    postponed: Option<postponed::Postponed>,
     /// When the open transaction began.
     transaction_since: Option<Instant>,
     /// The request's packets (possibly empty), if the command must be planned again and nothing was sent to the client.
@@ -117,6 +122,7 @@ impl Session {
                 write_time_max: shared.client_write_time_max,
                 trail: trail.map(Box::new),
                 answered_error: None,
+                place: None,
             },
             transaction: Transaction::default(),
             context: Context::default(),
@@ -124,6 +130,7 @@ impl Session {
             switches: Switches::default(),
             recording: Recording::default(),
             rehearsal: None,
+            postponed: None,
             transaction_since: None,
             unsent: None,
             worker,
@@ -136,9 +143,9 @@ impl Session {
         clippy::manual_async_fn,
         reason = "the future of an async fn would hold the session twice"
     )]
-    pub fn serve(mut self, known: Rc<KnownStatements>) -> impl Future<Output = End> {
+    pub fn serve(mut self, known: Rc<KnownStatements>, turn: Turn) -> impl Future<Output = End> {
         async move {
-            let end = match Box::pin(self.login().shake_hands()).await {
+            let end = match Box::pin(self.login().shake_hands(turn)).await {
                 Ok(()) => self.serve_commands(known).await,
                 Err(end) => end,
             };
@@ -262,6 +269,13 @@ impl Session {
         self.switches.before_switch = None;
         self.context.end_command();
         self.transaction.end_command(&self.worker, &self.state);
+        let work = &self.state.work;
+        if result.is_err() {
+            work.cut_short();
+        }
+        if work.end_statement(self.state.is_in_transaction()) {
+            release_diagnostics(&self.worker, &mut self.state);
+        }
         self.transaction_since = if self.state.is_in_transaction() {
             self.transaction_since.or(Some(now))
         } else {
@@ -298,6 +312,18 @@ impl Session {
         Ok(followed?)
     }
 
+    async fn begin_postponed(&mut self, command: &Command<'_>, sequence: u8) -> Handled {
+        let begun = postponed::begin(self, command).await;
+        if let (Err(_), Command::StmtExecute { statement_id, .. }) = (&begun, command) {
+            self.forget_long_data(*statement_id);
+        }
+        // It may have waited for seconds.
+        if begun.is_ok() && self.switches.has_news(&self.worker, &self.state) {
+            return self.follow_news(command, sequence).await;
+        }
+        begun
+    }
+
     async fn end_with(&mut self, error: RouterError, sequence: u8) -> Handled {
         Err(Unanswered::Ended(self.client.refuse(error, sequence).await))
     }
@@ -314,9 +340,11 @@ impl Session {
         if self.switches.has_news(&self.worker, &self.state) {
             Box::pin(self.follow_news(&command, sequence)).await?;
         }
-        self.state
-            .process
-            .begin(command.title(), command.text(), Instant::now());
+        let process = &self.state.process;
+        process.begin(command.title(), command.text(), Instant::now());
+        if self.postponed.is_some() {
+            Box::pin(self.begin_postponed(&command, sequence)).await?;
+        }
         match command {
             Command::Quit => Err(Unanswered::Ended(End::Quit)),
             Command::Query(sql) => {
@@ -541,6 +569,8 @@ impl Session {
 
     fn release_connections(&mut self) {
         self.transaction.close(&self.worker, &mut self.state);
+        self.state.work.end();
+        self.postponed = None;
         let own = self.state.own_statements();
         self.worker.pool.forget_session(self.state.id, &own);
     }

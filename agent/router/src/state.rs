@@ -5,17 +5,17 @@
 mod changes;
 mod database;
 mod locks;
+mod pins;
 mod prepared;
 mod session_wide;
 mod timer;
 pub mod variables;
 mod written;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::Arc;
 
-use vt_planner::sharding::Column;
 use vt_proto::atomic_commit::Xid;
 use vt_proto::routing::RoutingSnapshot;
 use vt_proto::topology::Endpoint;
@@ -24,8 +24,10 @@ use vt_sql::{ClientCharset, LexOptions, syntax::Modes};
 use vt_wire::{Capabilities, ServerStatus, collation};
 
 use self::variables::Variables;
-use super::error::RouterError;
+use super::error::{OverloadError, RouterError};
+use super::observe::digests::DigestId;
 use super::observe::processlist::{KeptFor, Process, Slot};
+use super::overload::work::Work;
 use super::pool::bucket::Bucket;
 use super::pool::connection::Connection;
 use super::pool::insert_id::LastInsertId;
@@ -34,6 +36,7 @@ use super::pool::settings::Settings;
 
 pub use database::{Database, Role, SYSTEM_SCHEMAS, parse_database};
 pub use locks::{LockChange, Locks};
+pub use pins::{Pins, TemporaryTable, Xa};
 pub use prepared::{PREPARE_TEXT_OFFSET, Prepared};
 pub use session_wide::{Account, CommonState};
 pub use timer::Timer;
@@ -79,6 +82,8 @@ pub enum Broken {
     Unknown { replica_set: String },
     /// The transaction exceeded the time limit for transactions.
     TooLong { limit_ms: u64 },
+    /// Its client sent nothing for longer than a query rule allows.
+    Idle { rule: u64, limit_ms: u64 },
 }
 
 /// A server connection that is reserved for this session, and the server and schema that it is for.
@@ -86,34 +91,6 @@ pub enum Broken {
 pub struct Lease {
     pub connection: Box<Connection>,
     pub place: Rc<ServerPlace>,
-}
-
-/// Why the session keeps its connection between statements.
-#[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct Pins {
-    /// The connection has state that cannot be replayed on another one. Lasts until the session is reset.
-    pub state: bool,
-    /// The GET_LOCK() locks that the router can count. They pin the connection until they are released.
-    pub locks: Locks,
-    /// SET TRANSACTION was run for the next transaction only. Lasts until that one begins.
-    pub next_transaction: bool,
-    /// The last statement left warnings or errors that the client may ask for. Lasts until a statement leaves none.
-    pub diagnostics: bool,
-    /// The ids of the prepared statements that have open cursors.
-    pub cursors: BTreeSet<u32>,
-    pub xa: Xa,
-    /// The session has run LOCK TABLES, so it can use only the locked tables.
-    pub has_table_locks: bool,
-    /// The temporary tables in sharded keyspaces. The planner cannot find them in `information_schema`.
-    pub temporary_tables: Vec<Rc<TemporaryTable>>,
-}
-
-/// A temporary table of a sharded keyspace. It is stored in the keyspace's first shard.
-#[derive(Debug, PartialEq, Eq)]
-pub struct TemporaryTable {
-    pub keyspace: String,
-    pub name: Vec<u8>,
-    pub columns: Vec<Column>,
 }
 
 /// A statement from SQL's PREPARE that is planned over shards, or checked, each time it runs.
@@ -124,31 +101,6 @@ pub struct NamedStatement {
     pub sql: Vec<u8>,
     /// The session's connection has prepared it too, and runs it after the router's check.
     pub is_on_server: bool,
-}
-
-impl Pins {
-    /// Whether the connection has variables, temporary tables or locks of the session.
-    #[must_use]
-    pub fn has_state(&self) -> bool {
-        self.state || self.has_table_locks || !self.locks.is_empty()
-    }
-
-    #[must_use]
-    pub fn temporary_table(&self, keyspace: &str, name: &[u8]) -> Option<&Rc<TemporaryTable>> {
-        let mut known = self.temporary_tables.iter();
-        known.find(|it| it.keyspace == keyspace && it.name == name)
-    }
-}
-
-/// The state of the session's XA transaction.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub enum Xa {
-    #[default]
-    None,
-    /// Not yet prepared, so the transaction exists only on its connection.
-    Open,
-    /// After XA PREPARE: any connection may end the transaction. Older servers block the preparing one until then.
-    Prepared,
 }
 
 /// How a transaction's additional server connection takes part in the commit, which may use XA to be atomic.
@@ -168,6 +120,8 @@ pub struct State {
     pub id: u64,
     /// The session's entry in the process list.
     pub process: Arc<Process>,
+    /// The running statement or transaction. All connections of the session share it.
+    pub work: Rc<Work>,
     pub user: String,
     pub common: CommonState,
     /// Set for the router's own statements on a keyspace's tables: the account that they run with.
@@ -189,6 +143,8 @@ pub struct State {
     pub statements: BTreeMap<u32, Prepared>,
     /// The statements from SQL's PREPARE, by lowercase name.
     pub named_statements: BTreeMap<Vec<u8>, NamedStatement>,
+    /// The digests of all statements from SQL's PREPARE, also of those that only a server keeps.
+    pub named_digests: BTreeMap<Vec<u8>, DigestId>,
     /// The session's database may have changed since it prepared one of `statements`.
     pub has_moved: bool,
     pub next_statement_id: u32,
@@ -222,6 +178,7 @@ impl State {
     pub fn new(id: u64, process: Arc<Process>) -> Self {
         Self {
             id,
+            work: Rc::new(Work::new(Arc::clone(&process))),
             process,
             user: String::new(),
             common: CommonState::default(),
@@ -236,6 +193,7 @@ impl State {
             broken: None,
             statements: BTreeMap::new(),
             named_statements: BTreeMap::new(),
+            named_digests: BTreeMap::new(),
             has_moved: false,
             next_statement_id: 1,
             lease: None,
@@ -279,6 +237,7 @@ impl State {
     pub fn fork(&self) -> Self {
         let mut fork = Self::beside(self.id, &self.process);
         fork.user.clone_from(&self.user);
+        fork.work = Rc::clone(&self.work);
         fork.follow(self);
         fork
     }
@@ -318,6 +277,7 @@ impl State {
         self.broken = None;
         self.statements.clear();
         self.named_statements.clear();
+        self.named_digests.clear();
         self.set_collation(collation::OF_SERVER);
     }
 
@@ -391,6 +351,9 @@ impl State {
             Broken::Replaced { replica_set } => RouterError::TransactionLost { replica_set },
             Broken::Unknown { replica_set } => RouterError::TransactionUnknown { replica_set },
             Broken::TooLong { limit_ms } => RouterError::TransactionTooLong { limit_ms },
+            Broken::Idle { rule, limit_ms } => {
+                OverloadError::IdleTransaction { rule, limit_ms }.into()
+            }
         })
     }
 

@@ -232,6 +232,7 @@ mod tests {
                 has_keyspace_accounts: false,
                 atomic_commits: Default::default(),
                 lineage: 0,
+                busy: Vec::new(),
             })],
             ..RoutingSnapshot::default()
         }

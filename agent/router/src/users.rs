@@ -2,6 +2,7 @@
 //!
 //! It never sees a password except in [`hash_password`], and never prints a hash.
 
+pub mod clients;
 mod rate_limit;
 
 use std::collections::BTreeMap;

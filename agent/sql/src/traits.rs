@@ -81,6 +81,8 @@ traits! {
     USER_NAME = 35 "user_name",
     /// SHOW STATUS, some of whose rows describe the client's connection. The router sets this for one statement only.
     STATUS = 36 "status",
+    /// SLEEP(), which returns 1 instead of failing when it is interrupted
+    SLEEPS = 37 "sleeps",
     /// Names the user variable with which a replica registers for semi-sync acknowledgements
     ACKER_VARIABLE = 47 "acker_variable",
     /// The statement has too many assignments or schema names, so not all of them are listed.

@@ -24,6 +24,8 @@ pub(super) struct Health {
     pulses: Option<Pulses>,
     is_connected: watch::Receiver<bool>,
     routing_age: Gauge,
+    /// The agent has replaced another, whose watchdog goes on.
+    pub has_taken_over: bool,
 }
 
 /// The status line that `systemctl status` shows.
@@ -69,6 +71,7 @@ impl Health {
             pulses: router.map(RouterHandle::pulses),
             is_connected: connections.connected.subscribe(),
             routing_age,
+            has_taken_over: false,
         }
     }
 
@@ -76,7 +79,7 @@ impl Health {
     pub(super) async fn watch(mut self) {
         let (mut shown, mut connected_at) = (String::new(), Instant::now());
         // Notifications fail only if there is no service manager.
-        if sd_notify::watchdog_enabled().is_none() {
+        if !self.has_taken_over && sd_notify::watchdog_enabled().is_none() {
             let _ = sd_notify::notify(&[NotifyState::WatchdogUsec(WATCHDOG_US)]);
         }
         loop {

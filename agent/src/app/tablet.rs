@@ -9,7 +9,7 @@ use vt_router::{LocalServer, topology::Topology};
 
 use crate::{
     config::Config,
-    mysqld::{Layout, own_server, table_caches::Sizer},
+    mysqld::{Layout, load, own_server, table_caches::Sizer},
     recovery::Recovery,
     supervisor::Handle,
     tasks::{replay::Archives, workflows},
@@ -39,6 +39,13 @@ pub(super) fn start(
         is_ready: line.commits_atomically.clone(),
     };
     tasks.spawn(recovery.run(cancel.clone()));
+    let (pid_file, line) = (Layout::new(&config.data_dir, None).pid_file(), line.clone());
+    let watching = load::watch(pid_file, move |load| {
+        line.load.send_replace(load);
+        line.urgent.notify_one();
+    });
+    let watching = cancel.clone().run_until_cancelled_owned(watching);
+    tasks.spawn(async move { watching.await.unwrap_or_default() });
     Ok(())
 }
 

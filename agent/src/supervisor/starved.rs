@@ -1,10 +1,7 @@
 //! Detects that this host is short of CPU time. Then a slow local process is not necessarily dead, and a peer that this
 //! host does not hear is not necessarily silent.
 
-use std::{
-    fs,
-    time::{Duration, Instant},
-};
+use std::time::{Duration, Instant};
 
 /// A sleep that overruns by this much indicates that the CPUs were busy.
 const OVERSLEPT: Duration = Duration::from_millis(250);
@@ -33,22 +30,8 @@ impl Starved {
     }
 }
 
-/// Whether any thread of the process is running or runnable now. A stopped or deadlocked process has none.
 pub(super) fn wants_processor(pid: u32) -> bool {
-    let Ok(threads) = fs::read_dir(format!("/proc/{pid}/task")) else {
-        return false;
-    };
-    let runs = |stat: &str| {
-        // The process name in parentheses may contain any character.
-        let state = stat
-            .rsplit_once(") ")
-            .map(|(_, rest)| rest.starts_with('R'));
-        state.unwrap_or(false)
-    };
-    let mut stats = threads
-        .flatten()
-        .filter_map(|thread| fs::read_to_string(thread.path().join("stat")).ok());
-    stats.any(|stat| runs(&stat))
+    crate::mysqld::load::runnable_threads(pid) > 0
 }
 
 #[cfg(test)]
@@ -63,11 +46,5 @@ mod tests {
         assert!(!starved.is());
         starved.slept(period, period * 4);
         assert!(starved.is());
-    }
-
-    #[test]
-    fn a_running_process_is_runnable_and_a_missing_one_is_not() {
-        assert!(wants_processor(std::process::id()), "this thread runs");
-        assert!(!wants_processor(u32::MAX));
     }
 }

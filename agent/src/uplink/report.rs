@@ -59,7 +59,8 @@ pub struct TaskChannels {
     /// Whether this tablet's mysqld has the tables and privileges that atomic commits need.
     pub commits_atomically: watch::Sender<bool>,
     pub row_check: watch::Sender<vt_proto::wire::RowCheck>,
-    /// Signals that a workflow report must be sent at once.
+    pub load: watch::Sender<vt_proto::wire::ServerLoad>,
+    /// Signals that a report must be sent at once.
     pub urgent: Arc<Notify>,
 }
 
@@ -202,6 +203,7 @@ impl Uplink {
         };
         let report = Report {
             differing_tables: self.shared.tasks.differing_tables(),
+            load: *self.shared.tasks.load.borrow(),
             tasks: self.shared.tasks.reports.borrow().clone(),
             workflows: Some(Box::new(self.shared.tasks.workflows.borrow().clone())),
             atomic_commits: match outgoing.report.atomic_commits {

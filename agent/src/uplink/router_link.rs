@@ -3,6 +3,7 @@
 
 use std::{sync::Arc, time::Duration};
 
+use futures_util::future::BoxFuture;
 use prost::Message as _;
 use tokio::{
     sync::{mpsc, oneshot},
@@ -15,8 +16,8 @@ use tonic::{Status, transport::Channel};
 use vt_proto::{
     requests::WaitingCallers,
     wire::{
-        AgentAnswers, AgentRequest, RouterMessage, router_link_client::RouterLinkClient,
-        router_message, router_order,
+        AgentAnswer, AgentAnswers, AgentRequest, RouterMessage,
+        router_link_client::RouterLinkClient, router_message, router_order,
     },
 };
 use vt_router::elsewhere::{Question, Questions};
@@ -51,11 +52,21 @@ pub struct RouterLink {
 impl RouterLink {
     /// Keeps the router's stream to the leader open, reconnecting as needed, until cancelled.
     pub async fn run(mut self, has_tablet: bool, cancel: CancellationToken) {
-        if has_tablet {
-            cancel.run_until_cancelled(self.run_beside()).await;
-        } else {
-            cancel.run_until_cancelled(self.run_alone()).await;
-        }
+        let retired = self.shared.retired.clone();
+        let running = async {
+            if has_tablet {
+                retired.run_until_cancelled(self.run_beside()).await;
+            } else {
+                retired.run_until_cancelled(self.run_alone()).await;
+            }
+            if retired.is_cancelled() {
+                self.questions.is_connected.send_replace(false);
+                self.router.push_str(vt_proto::inspection::PREVIOUS_ROUTER);
+                self.requests = Arc::new(OnlyRouter(self.requests.clone()));
+                self.run_alone().await;
+            }
+        };
+        cancel.run_until_cancelled(Box::pin(running)).await;
     }
 
     /// Runs the router's stream over the tablet's existing connection to the leader, and reopens it when it ends.
@@ -149,6 +160,25 @@ impl RouterLink {
         };
         outbox.try_send(message).map_err(|_| {
             Status::unavailable("the coordinator is not reading this router's messages")
+        })
+    }
+}
+
+/// Answers for the sessions of an agent that was replaced. Its successor answers for the host and its mysqld.
+struct OnlyRouter(Arc<dyn RequestHandler>);
+
+impl RequestHandler for OnlyRouter {
+    fn answer(
+        self: Arc<Self>,
+        request: AgentRequest,
+        stream: Stream,
+    ) -> BoxFuture<'static, Option<AgentAnswer>> {
+        Box::pin(async move {
+            let mut answer = self.0.clone().answer(request, stream).await?;
+            if let Some(inspection) = &mut answer.inspection {
+                (inspection.host, inspection.lock_waits) = (None, Vec::new());
+            }
+            Some(answer)
         })
     }
 }

@@ -72,6 +72,7 @@ impl<P: Publish> RoutingWatch<P> {
             newest: None,
             due: None,
             turn: Arc::default(),
+            retired: self.shared.retired.clone(),
         };
         loop {
             let stream = async {
@@ -202,6 +203,8 @@ struct Saver {
     due: Option<Instant>,
     /// Serialises the writes, because one whose caller was cancelled keeps running.
     turn: Arc<Mutex<()>>,
+    /// The file belongs to the next agent once this is cancelled.
+    retired: CancellationToken,
 }
 
 impl Saver {
@@ -219,6 +222,9 @@ impl Saver {
     }
 
     async fn save(&mut self) {
+        if self.retired.is_cancelled() {
+            (self.newest, self.due) = (None, None);
+        }
         self.due = None;
         let Some(newest) = self.newest.clone() else {
             return;

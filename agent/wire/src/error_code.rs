@@ -45,6 +45,7 @@ pub const ROUTINE_ACCESS_DENIED: ErrorCode = 1370;
 pub const MALFORMED_PACKET: ErrorCode = 1835;
 pub const QUERY_TIMEOUT: ErrorCode = 3024;
 pub const OFFLINE_MODE: ErrorCode = 3032;
+pub const RUN_HOOK_ERROR: ErrorCode = 3100;
 pub const ACCOUNT_LOCKED: ErrorCode = 3118;
 pub const SECURE_TRANSPORT_REQUIRED: ErrorCode = 3159;
 

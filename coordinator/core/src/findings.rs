@@ -20,6 +20,7 @@ use crate::{
 };
 
 mod host;
+mod overload;
 mod security;
 mod set;
 mod settings;
@@ -28,6 +29,7 @@ mod tables;
 mod tablet;
 
 pub use host::{Host, Hosts};
+pub use overload::overload_findings;
 pub use stop::objections_to_stop;
 pub use tables::{TableProblems, table_findings};
 
@@ -155,6 +157,7 @@ pub fn findings(
         }
     }
     workflows(sight, &mut all);
+    overload::rules(sight, &mut all);
     // These findings concern the whole cluster, and a router without a tablet has no record to attach them to.
     let mut about = About {
         subject: RecordKey::Coordinator(sight.status.id),

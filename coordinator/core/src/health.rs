@@ -10,6 +10,7 @@ use vt_proto::{
     ids::TabletAlias,
     report::{MysqldState, Replication, Report, ThreadState, WriteCause},
     topology::Endpoint,
+    wire::ServerLoad,
 };
 
 use crate::event::Now;
@@ -89,11 +90,12 @@ pub struct Service {
     /// mysqld is known not to run.
     pub down: bool,
     pub lag_ms: Option<u64>,
+    pub load: ServerLoad,
 }
 
 impl Service {
-    fn in_steps(&self) -> (bool, bool, Option<usize>) {
-        (self.replicates, self.down, lag_step(self.lag_ms))
+    fn in_steps(&self) -> (bool, bool, Option<usize>, ServerLoad) {
+        (self.replicates, self.down, lag_step(self.lag_ms), self.load)
     }
 }
 
@@ -382,5 +384,6 @@ fn service(report: &Report) -> Service {
             MysqldState::Starting | MysqldState::Exited { .. } | MysqldState::Held { .. }
         ),
         lag_ms: replication.and_then(|r| r.lag_ms),
+        load: report.load,
     }
 }

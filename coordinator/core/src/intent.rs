@@ -44,6 +44,7 @@ pub mod join;
 mod lost;
 mod prepared;
 mod purge;
+pub mod query_rules;
 mod records;
 mod replica_sets;
 pub mod restores;
@@ -194,6 +195,9 @@ pub fn delete_keyspace(
             changes.push(Change::delete(change.revision, key));
         }
     }
+    changes.extend(query_rules::deletions(state, |it| {
+        it.keyspace.as_ref() == Some(name)
+    }));
     let message = format!(
         "keyspace {name} is no longer served; its schemas stay in MySQL until they are dropped"
     );

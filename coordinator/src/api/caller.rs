@@ -253,6 +253,12 @@ impl Subject for wire::ApplyRoutingRulesRequest {
     }
 }
 
+impl Subject for wire::ChangeQueryRulesRequest {
+    fn request_id(&self) -> &str {
+        &self.request_id
+    }
+}
+
 impl Subject for wire::StartRestoreRequest {
     fn request_id(&self) -> &str {
         &self.request_id

@@ -13,7 +13,7 @@ use vt_coordinator_core::{
 use vt_proto::wire;
 
 use super::{
-    caller, error, require_leader,
+    caller, error, query_rules, require_leader,
     survey::Survey,
     table_audit::TableAudit,
     viewers,
@@ -89,11 +89,13 @@ impl OnCall {
     /// Creates the service and its background refresh tasks, which stop when dropped.
     pub fn start(
         node: Handle,
-        monitor: Monitor,
+        mut monitor: Monitor,
         metrics: Arc<Metrics>,
         http_listen: SocketAddr,
     ) -> (Self, JoinSet<()>) {
-        let (monitor, survey) = (Arc::new(monitor), Arc::<Survey>::default());
+        let survey = Arc::<Survey>::default();
+        monitor.overloads = survey.routers.overloads.clone();
+        let monitor = Arc::new(monitor);
         let mut keepers = JoinSet::new();
         keepers.spawn(monitor.clone().keep(node.clone(), metrics.clone()));
         keepers.spawn(survey.clone().keep(node.clone(), monitor.clone()));
@@ -224,7 +226,12 @@ impl wire::on_call_server::OnCall for OnCall {
             set_loads(ClusterView { core, status }, &monitor)
         };
         let replica_sets = self.node.read(true, look).await.map_err(error::of_read)?;
-        let activity = self.survey.activity(request.into_inner().since_start).await;
+        let asked = request.into_inner();
+        let activity = if asked.only_previous {
+            Arc::new(self.survey.previous(asked.since_start).await)
+        } else {
+            self.survey.activity(asked.since_start).await
+        };
         let mut view = wire::ActivityView {
             replica_sets,
             ..Arc::unwrap_or_clone(activity)
@@ -245,6 +252,21 @@ impl wire::on_call_server::OnCall for OnCall {
         require_leader(&self.node.status().borrow())?;
         self.survey.kill(caller::take(request)).await?;
         Ok(Response::new(wire::KillSessionResponse {}))
+    }
+
+    async fn change_query_rules(
+        &self,
+        request: Request<wire::ChangeQueryRulesRequest>,
+    ) -> Result<Response<wire::WriteResponse>, Status> {
+        query_rules::change(&self.node, caller::take(request)).await
+    }
+
+    async fn list_query_rules(
+        &self,
+        _: Request<wire::ListQueryRulesRequest>,
+    ) -> Result<Response<wire::ListQueryRulesResponse>, Status> {
+        let listed = query_rules::list(&self.node, &self.survey.routers).await?;
+        Ok(Response::new(listed))
     }
 
     async fn get_logs(

@@ -113,6 +113,8 @@ pub const TABLE: &[(&str, Right)] = &[
     ("vitrail.v1.OnCall/SetHold", Right::Write),
     ("vitrail.v1.OnCall/GetActivity", Right::Read),
     ("vitrail.v1.OnCall/KillSession", Right::Write),
+    ("vitrail.v1.OnCall/ChangeQueryRules", Right::Write),
+    ("vitrail.v1.OnCall/ListQueryRules", Right::Read),
     // Operators only: a MySQL error in a log may quote a value.
     ("vitrail.v1.OnCall/GetLogs", Right::Write),
     // Operators only: it shows the keys of rows.

@@ -128,8 +128,12 @@ impl Link {
     /// Handles a router's request in the background, so that its stream is not blocked.
     fn handle(&self, users: &Arc<SqlUserRequests>, question: AgentRequest) {
         let (id, outgoing) = (question.id, self.outgoing.clone());
-        if let Some(What::FindDeadlocks(_)) = question.what {
-            self.service.deadlocks.start(&self.service.routers);
+        if let Some(What::FindDeadlocks(_) | What::Overload(_)) = question.what {
+            let routers = &self.service.routers;
+            match question.what {
+                Some(What::Overload(report)) => routers.overloads.note(users.link, report),
+                _ => self.service.deadlocks.start(routers),
+            }
             let answers = AgentAnswers {
                 id,
                 ..AgentAnswers::default()

@@ -15,6 +15,7 @@ use tokio::{
 use vt_proto::wire::{AgentAnswer, AgentAnswers, AgentRequest, RouterAnswer, agent_request::What};
 
 use super::requests::{RequestSender, Requests, channel};
+use crate::monitor::overloads::Overloads;
 
 /// The timeout for a router's answer, which comes from memory. The requester waits a little longer.
 pub const ANSWER_TIME_MAX: Duration = Duration::from_secs(1);
@@ -40,6 +41,7 @@ struct Inner {
 #[derive(Default)]
 pub struct Routers {
     inner: Mutex<Inner>,
+    pub overloads: Arc<Overloads>,
 }
 
 /// A router's registration in [`Routers`], which ends when this is dropped.

@@ -127,6 +127,20 @@ impl Survey {
         self.ask_unless_fresh(kept, wanted).await
     }
 
+    /// Like `activity`, for the routers of replaced agents alone.
+    pub async fn previous(&self, since_start: bool) -> ActivityView {
+        let wanted = Inspect {
+            rows_max: ROWS_MAX as u32,
+            since_start,
+            ..Inspect::default()
+        };
+        let is_previous = |name: &str| name.ends_with(vt_proto::inspection::PREVIOUS_ROUTER);
+        ActivityView {
+            only_previous: true,
+            ..merged(self.routers.ask(What::Inspect(wanted), is_previous).await)
+        }
+    }
+
     /// The load of the routers and of each keyspace, for everybody to see. Servers are asked for their lock waits only
     /// while a statement is slow.
     pub async fn load(&self) -> ActivityView {
@@ -220,7 +234,12 @@ fn merged(answers: AgentAnswers) -> ActivityView {
             view.routers_with_keyspaces += u32::from(inspection.reports_keyspaces);
         }
         for kind in inspection.statements {
-            let key = (kind.text.clone(), kind.database.clone(), kind.user.clone());
+            let key = (
+                kind.text.clone(),
+                kind.database.clone(),
+                kind.user.clone(),
+                kind.id.clone(),
+            );
             let add = |sum: &mut StatementKind| {
                 sum.count += kind.count;
                 sum.errors += kind.errors;
@@ -231,6 +250,9 @@ fn merged(answers: AgentAnswers) -> ActivityView {
                 sum.further_shards += kind.further_shards;
                 sum.multi_shard_count += kind.multi_shard_count;
                 sum.rows_shipped += kind.rows_shipped;
+                sum.held_us += kind.held_us;
+                sum.connections += kind.connections;
+                sum.first_seen_unix_ms = sum.first_seen_unix_ms.min(kind.first_seen_unix_ms);
                 if sum.advice.is_empty() {
                     sum.advice.clone_from(&kind.advice);
                 }
@@ -252,7 +274,7 @@ fn merged(answers: AgentAnswers) -> ActivityView {
         }
     }
     view.statements = kinds.into_values().collect();
-    view.statements.sort_by_key(|it| Reverse(it.total_us));
+    view.statements.sort_by_key(|it| Reverse(it.cost_us()));
     view.statements.truncate(ROWS_MAX);
     lock_graph::explain(&mut view.sessions, &waits);
     view.keyspaces = by_keyspace(keyspaces, &view.sessions);

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use tonic::{Request, Status};
 use vt_proto::{
     backups::MINUTE_MS,
+    query_rule::{Action, QueryRule},
     wire::{
         self, PageRequest, admin_server::Admin as _, backups_server::Backups as _,
         on_call_server::OnCall as _,
@@ -56,6 +57,7 @@ pub async fn carry_out(
         "backup" => ("Backups/CreateBackup", format!("/backups?q={of}")),
         "drop-user" => ("Admin/DropUser", "/users".to_owned()),
         "end-session" => ("OnCall/KillSession", "/sessions".to_owned()),
+        "block" | "limit" | "unblock" => ("OnCall/ChangeQueryRules", "/queries".to_owned()),
         _ => return Err(Status::not_found("there is no such form")),
     };
     on_behalf(
@@ -125,6 +127,7 @@ async fn call(api: &OnCall, action: &str, form: &PageRequest) -> Result<(), Stat
             backups.create_backup(Request::new(request)).await.map(drop)
         }
         "end-session" => end_session(api, form).await,
+        "block" | "limit" | "unblock" => change_rule(api, action, form).await,
         "drop-user" if text("name") == of => {
             let request = wire::DropUserRequest {
                 name: of,
@@ -147,4 +150,32 @@ async fn end_session(api: &OnCall, form: &PageRequest) -> Result<(), Status> {
         statement_only: field(form, "what") == "statement",
     };
     api.kill_session(Request::new(request)).await.map(drop)
+}
+
+async fn change_rule(api: &OnCall, action: &str, form: &PageRequest) -> Result<(), Status> {
+    let number = |name| {
+        let number = field(form, name).parse::<u64>().ok().filter(|it| *it > 0);
+        number.ok_or_else(|| Status::invalid_argument("Give a whole number above 0"))
+    };
+    let mut request = wire::ChangeQueryRulesRequest {
+        request_id: field(form, "request_id").to_owned(),
+        ..Default::default()
+    };
+    if action == "unblock" {
+        request.remove.push(number("of")?);
+    } else {
+        let rule = match action {
+            "block" => QueryRule::new(Action::Block, 1),
+            _ => QueryRule::new(Action::Concurrency, number("concurrency")?),
+        };
+        request.set.push(wire::QueryRule {
+            statement: field(form, "of").to_owned(),
+            reason: field(form, "reason").to_owned(),
+            ..rule.into()
+        });
+        request.duration_ms = number("number")?.saturating_mul(MINUTE_MS);
+    }
+    api.change_query_rules(Request::new(request))
+        .await
+        .map(drop)
 }

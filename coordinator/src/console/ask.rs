@@ -21,6 +21,8 @@ pub fn page(view: &View<'_>, action: &str) -> Option<Page> {
         "drain" | "undrain" => of_tablet(view, action, of)?,
         "drop-user" => of_user(view, of)?,
         "end-session" => of_session(view, of)?,
+        "block" | "limit" => of_statement(view, action, of)?,
+        "unblock" => of_rule(view, of)?,
         _ => of_set(
             view,
             action,
@@ -160,6 +162,41 @@ fn of_session(view: &View<'_>, key: &str) -> Option<Question> {
     Some((
         format!("End session {}", session.id),
         format!("session kill {router} {}", session.id),
+        form,
+    ))
+}
+
+fn of_statement(view: &View<'_>, action: &str, id: &str) -> Option<Question> {
+    let kind = view.activity.statements.iter().find(|it| it.id == id)?;
+    let blocks = action == "block";
+    let form = html! {
+        p.mono { (kind.shown()) }
+        @if blocks {
+            p { "Every user who sends it gets error 9015, and those that are running are stopped." }
+        } @else {
+            p { "Further statements wait for their turn, and get error 9015 if that takes too long." }
+            label { "At a time, on each router " input type="number" name="concurrency" min="1" value="1" required; }
+        }
+        label { "Minutes " input type="number" name="number" min="1" value="60" required; }
+    };
+    let (verb, options) = if blocks {
+        ("Block", "")
+    } else {
+        ("Limit", " --concurrency 1")
+    };
+    Some((
+        format!("{verb} statement {id}"),
+        format!("queries {action} {id}{options} --for 1h"),
+        form,
+    ))
+}
+
+fn of_rule(view: &View<'_>, id: &str) -> Option<Question> {
+    let rule = &view.state().query_rules.get(&id.parse().ok()?)?.value;
+    let form = html! { p { "It says: " (rule.effect()) " for " (rule.conditions()) "." } };
+    Some((
+        format!("Remove query rule {id}"),
+        format!("queries unblock {id}"),
         form,
     ))
 }

@@ -5,8 +5,10 @@ use std::{collections::BTreeSet, time::Duration};
 use mysql_async::{Conn, Row, prelude::Queryable as _};
 use serde::Serialize;
 use tokio::task::JoinSet;
+use vt_proto::wire::{ActivityView, GetActivityRequest};
 
 use crate::{
+    client::OnCallClient,
     failure::{Failure, Kind},
     fetch::fetch_tablets,
     global::Global,
@@ -130,6 +132,35 @@ pub async fn ask_all(
         output::note(&format!("skipping {router}: {error}"));
     }
     Ok(Answers { rows, missing })
+}
+
+/// What the routers of replaced agents are doing. They keep their clients, but only the coordinators can reach them.
+pub async fn ask_previous(arguments: &RoutersArguments, global: &Global) -> ActivityView {
+    let request = GetActivityRequest {
+        since_start: true,
+        only_previous: true,
+    };
+    if !arguments.router.is_empty() {
+        return ActivityView::default();
+    }
+    let asked = async {
+        anyhow::Ok(
+            global
+                .client()?
+                .call(request, OnCallClient::get_activity)
+                .await?,
+        )
+    };
+    match asked.await {
+        Ok(view) if view.only_previous => view,
+        Ok(_) => ActivityView::default(),
+        Err(error) => {
+            output::note(&format!(
+                "skipping the routers of replaced agents: {error:#}"
+            ));
+            ActivityView::default()
+        }
+    }
 }
 
 async fn ask(login: Login, router: &str, sql: &str, limit: Duration) -> anyhow::Result<Vec<Row>> {

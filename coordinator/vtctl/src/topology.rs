@@ -5,7 +5,9 @@
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
-use vt_proto::wire::{self, FinishedEpoch, Hold, Revocation, Store, record_value::Value};
+use vt_proto::wire::{
+    self, FinishedEpoch, Hold, QueryRule, Revocation, Store, record_value::Value,
+};
 
 use crate::views::{backup, endpoint, tablet::kind_text, unless_empty};
 
@@ -17,7 +19,7 @@ pub const FORMAT: &str = "vitrail-topology-1";
 pub const FORMAT_WITH_BACKUPS: &str = "vitrail-topology-2";
 /// The format of a document that has workflows.
 pub const FORMAT_WITH_WORKFLOWS: &str = "vitrail-topology-3";
-/// The format of a document that has revocations, table-level rights or a way back to an old server.
+/// The format of a document that has revocations, query rules, table-level rights or a way back to an old server.
 pub const FORMAT_WITH_REVOCATIONS: &str = "vitrail-topology-4";
 
 /// All records of a cluster at one revision.
@@ -66,6 +68,8 @@ pub struct Topology {
     /// The old servers that replicate from replica sets after a migration, as host:port.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub ways_back: BTreeMap<String, String>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub query_rules: Vec<QueryRule>,
 }
 
 /// A user. There is no password, because the coordinators never export one.
@@ -249,6 +253,7 @@ impl Topology {
         let mut places = topology.users.values().flat_map(|it| it.grants.keys());
         if !topology.revocations.is_empty()
             || !topology.ways_back.is_empty()
+            || !topology.query_rules.is_empty()
             || places.any(|it| it.contains('.'))
         {
             FORMAT_WITH_REVOCATIONS.clone_into(&mut topology.format);
@@ -290,9 +295,8 @@ impl Topology {
                 self.tablets.insert(alias, Tablet::of(revision, tablet));
             }
             Value::SchemaChange(change) => {
-                let id = change.id;
-                self.schema_changes
-                    .insert(id, SchemaChange::of(revision, change));
+                let (id, change) = (change.id, SchemaChange::of(revision, change));
+                self.schema_changes.insert(id, change);
             }
             Value::Coordinator(coordinator) => {
                 let id = coordinator.id;
@@ -303,8 +307,8 @@ impl Topology {
             Value::Hold(it) => self.holds.push(it),
             Value::Follow(it) => {
                 let wire::Endpoint { host, port } = it.source.unwrap_or_default();
-                self.follows
-                    .insert(it.replica_set, format!("{host}:{port}"));
+                let source = format!("{host}:{port}");
+                self.follows.insert(it.replica_set, source);
             }
             Value::WayBack(it) => {
                 let server = endpoint(it.old_server).unwrap_or_default();
@@ -312,6 +316,7 @@ impl Topology {
             }
             Value::Workflow(it) => self.workflows.push(it.into()),
             Value::Revocation(it) => self.revocations.push(it),
+            Value::QueryRule(it) => self.query_rules.push(it),
             Value::Store(it) => self.stores.push(it),
             Value::BackupPolicy(it) => self.backup_policies.push(it.into()),
             Value::Backup(it) => self.backups.push(it.into()),

@@ -10,6 +10,7 @@ pub mod event;
 pub mod keyspace;
 pub mod lost;
 pub mod query;
+pub mod query_rule;
 pub mod rehearsal;
 pub mod replica_check;
 pub mod replica_set;

@@ -27,6 +27,15 @@ pub fn period(text: &str) -> Result<u64, String> {
         .ok_or_else(|| "write a number and a unit, as in 90s, 15m, 6h or 7d".to_owned())
 }
 
+/// Like `period`, but also takes `500ms`, and `0` for no timeout.
+pub fn timeout(text: &str) -> Result<u64, String> {
+    let milliseconds = text.strip_suffix("ms").or((text == "0").then_some(text));
+    let parsed = milliseconds.and_then(|it| it.trim().parse().ok());
+    parsed.or_else(|| sum_of_parts(text)).ok_or_else(|| {
+        "write a number and a unit, as in 500ms, 30s or 2h; or 0 for none".to_owned()
+    })
+}
+
 fn sum_of_parts(text: &str) -> Option<u64> {
     let (mut sum, mut rest) = (0_u64, text.trim());
     loop {

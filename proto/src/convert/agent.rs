@@ -22,7 +22,7 @@ messages! {
         prepared, serving, amnesiac, awaits_copy, schema_results, blocked, disk_free_bytes, silent,
         confirmed, locked_out, write_probe, disk_probe, lost, lost_left_out, stop_asked,
         mysql_version, committing, knows_users, has_keyspace_accounts, atomic_commits, not_copied,
-        lacks_rows, starved, lock_queue, differing_tables, followed, tasks with understood,
+        lacks_rows, starved, load, lock_queue, differing_tables, followed, tasks with understood,
         workflows,
     }
     Replication {

@@ -9,8 +9,9 @@ use crate::{
     gtid::GtidSet,
     ids::{CellName, KeyspaceName, ReplicaSetName, StoreName, TabletAlias, UserName},
     keyrange::KeyRange,
+    query_rule::{Action, StatementId},
     revocation::RevokedId,
-    wire::AtomicCommits,
+    wire::{AtomicCommits, ServerLoad},
 };
 
 /// A value that is stored in a protobuf field of the type `W`. `name` is that field's name, for errors.
@@ -136,7 +137,10 @@ texts!(
     TabletAlias,
     UserName
 );
-texts!(GtidSet, KeyRange, RevokedId);
+texts!(Action, GtidSet, KeyRange, RevokedId, StatementId);
+field!(ServerLoad, i32, i32::from, |_, it| Ok(
+    Self::try_from(it).unwrap_or_default()
+));
 field!(
     TransactionMode,
     String,

@@ -12,6 +12,7 @@ use super::{
 use crate::{
     epoch::Revision,
     ids::TabletAlias,
+    query_rule::QueryRule,
     routing::{
         DeltaError, Handover as ShardHandover, KeyspaceRoute, ReplicaRoute, ReplicaSetRoute,
         RoutingDelta, RoutingSnapshot, RoutingUpdate, RoutingVersion, ServingState, ShardRoute,
@@ -64,7 +65,7 @@ pub fn read_update(
 messages! {
     RoutingDelta {
         from, to, cluster_id, keyspaces, removed_keyspaces, replica_sets, removed_replica_sets,
-        users, removed_users, revoked,
+        users, removed_users, revoked, query_rules,
     }
     KeyspaceRoute {
         name, shards, vschema, routing_rules, workflows, last_switch, handovers, layouts, online_ddl,
@@ -76,13 +77,14 @@ messages! {
     }
     ReplicaSetRoute {
         name, epoch, state, primary, replicas, candidate, knows_users, has_keyspace_accounts,
-        atomic_commits, lineage,
+        atomic_commits, lineage, busy,
     }
     ReplicaRoute { alias, kind, mysql, healthy, lag_ms }
 }
 
 enumeration!(ServingState { Serving, Moving, Slowed } else MISSING);
 unchanged!(
+    wire::BusyTablet,
     wire::LoggedLayout,
     wire::WorkflowRoute,
     wire::WorkflowSwitch
@@ -93,6 +95,24 @@ field!(
     |it: Self| wire::RevokedIds { ids: it.to_vec() },
     |_, it: wire::RevokedIds| Ok(it.ids.into())
 );
+
+field!(
+    Arc<[QueryRule]>,
+    wire::QueryRules,
+    |it: Self| wire::QueryRules {
+        rules: rule_messages(&it)
+    },
+    |_, it: wire::QueryRules| Ok(known_rules(it.rules))
+);
+
+fn rule_messages(rules: &[QueryRule]) -> Vec<wire::QueryRule> {
+    rules.iter().cloned().map(Into::into).collect()
+}
+
+/// Leaves out the rules of a later release, because a router must not lose its routing for them.
+fn known_rules(rules: Vec<wire::QueryRule>) -> Arc<[QueryRule]> {
+    rules.into_iter().flat_map(QueryRule::try_from).collect()
+}
 
 impl Field<Option<wire::RoutingVersion>> for RoutingVersion {
     fn into_wire(self) -> Option<wire::RoutingVersion> {
@@ -200,6 +220,7 @@ impl From<&RoutingSnapshot> for wire::RoutingSnapshot {
             replica_sets: into_messages(snapshot.replica_sets.clone()),
             users: into_messages(snapshot.users.clone()),
             revoked: snapshot.revoked.to_vec(),
+            query_rules: rule_messages(&snapshot.query_rules),
         }
     }
 }
@@ -218,6 +239,7 @@ impl TryFrom<wire::RoutingSnapshot> for RoutingSnapshot {
             replica_sets: Field::from_wire("replica_sets", snapshot.replica_sets)?,
             users: Field::from_wire("users", snapshot.users)?,
             revoked: snapshot.revoked.into(),
+            query_rules: known_rules(snapshot.query_rules),
         })
     }
 }
@@ -227,11 +249,14 @@ mod tests {
     use super::*;
     use crate::{epoch::Epoch, topology::TabletKind, user::PasswordHashes};
 
-    fn snapshot() -> RoutingSnapshot {
-        let mysql = |port| Endpoint {
+    fn mysql(port: u16) -> Endpoint {
+        Endpoint {
             host: "db1".to_owned(),
             port,
-        };
+        }
+    }
+
+    fn snapshot() -> RoutingSnapshot {
         let replica = |alias: &str, kind, lag_ms: Option<u64>| ReplicaRoute {
             alias: alias.parse().unwrap(),
             kind,
@@ -254,6 +279,7 @@ mod tests {
                 has_keyspace_accounts: true,
                 atomic_commits: Default::default(),
                 lineage: 3,
+                busy: Vec::new(),
             })
         };
         let shard = |range: &str, schema: &str| ShardRoute {
@@ -280,6 +306,7 @@ mod tests {
                 layouts: Vec::new(),
             })],
             revoked: ["0f".repeat(16)].into(),
+            query_rules: [QueryRule::new(crate::query_rule::Action::Timeout, 5)].into(),
             users: vec![Arc::new(User {
                 name: "app".parse().unwrap(),
                 password: PasswordHashes::HIDDEN,

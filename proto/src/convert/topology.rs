@@ -6,6 +6,7 @@ use super::{
     list, parse,
 };
 use crate::{
+    query_rule::QueryRule,
     revocation::Revocation,
     topology::{
         AuditEvent, Cell, Coordinator, Drain, Durability, Endpoint, FinishedEpoch,
@@ -32,6 +33,9 @@ messages! {
     Coordinator { id, address, directory_id, standing, formats }
     Hold { replica_set as set, until_unix_ms, reason }
     Revocation { id, link_ends_unix_ms, holder, reason, revoked_unix_ms }
+    QueryRule {
+        id, statement, user, keyspace, comment, action, value, is_dry_run, until_unix_ms, reason,
+    }
 }
 
 enumeration!(TabletKind { Replica, Rdonly } else "it is missing or not known");

@@ -5,6 +5,7 @@ use std::{collections::BTreeMap, sync::Arc};
 use super::{KeyspaceRoute, ReplicaSetRoute, RoutingSnapshot, RoutingVersion};
 use crate::{
     ids::{KeyspaceName, ReplicaSetName, UserName},
+    query_rule::QueryRule,
     user::User,
 };
 
@@ -25,6 +26,8 @@ pub struct RoutingDelta {
     pub removed_users: Vec<UserName>,
     /// The complete list of revoked certificates, if it has changed.
     pub revoked: Option<Arc<[String]>>,
+    /// All query rules, if one has changed.
+    pub query_rules: Option<Arc<[QueryRule]>>,
 }
 
 /// An update for routers: the full snapshot, and its delta from the previous one.
@@ -66,6 +69,7 @@ impl RoutingDelta {
             users,
             removed_users,
             revoked: (from.revoked != to.revoked).then(|| to.revoked.clone()),
+            query_rules: (from.query_rules != to.query_rules).then(|| to.query_rules.clone()),
         }
     }
 
@@ -75,10 +79,11 @@ impl RoutingDelta {
         let first = deltas.next()?;
         let (mut keyspaces, mut replica_sets) = (BTreeMap::new(), BTreeMap::new());
         let mut users = BTreeMap::new();
-        let (mut to, mut revoked) = (first.to, None);
+        let (mut to, mut revoked, mut query_rules) = (first.to, None, None);
         for delta in std::iter::once(first).chain(deltas) {
             to = delta.to;
             revoked = delta.revoked.clone().or(revoked);
+            query_rules = delta.query_rules.clone().or(query_rules);
             let (changed, removed) = (&delta.keyspaces, &delta.removed_keyspaces);
             keyspaces.extend(removed.iter().map(|name| (name, None)));
             keyspaces.extend(changed.iter().map(|route| (&route.name, Some(route))));
@@ -102,6 +107,7 @@ impl RoutingDelta {
             users,
             removed_users,
             revoked,
+            query_rules,
         })
     }
 
@@ -114,6 +120,7 @@ impl RoutingDelta {
             && self.users.is_empty()
             && self.removed_users.is_empty()
             && self.revoked.is_none()
+            && self.query_rules.is_none()
     }
 }
 
@@ -151,6 +158,11 @@ impl RoutingSnapshot {
                 &user.name
             }),
             revoked: delta.revoked.as_ref().unwrap_or(&self.revoked).clone(),
+            query_rules: delta
+                .query_rules
+                .as_ref()
+                .unwrap_or(&self.query_rules)
+                .clone(),
         })
     }
 }
@@ -239,6 +251,7 @@ mod tests {
                 has_keyspace_accounts: false,
                 atomic_commits: Default::default(),
                 lineage: 0,
+                busy: Vec::new(),
             })
         };
         let keyspace = |(number, _): (&u8, &u64)| {
@@ -282,6 +295,7 @@ mod tests {
             },
             users: users.map(user).collect(),
             revoked: Arc::default(),
+            query_rules: Arc::default(),
             keyspaces,
             replica_sets,
         }

@@ -18,7 +18,7 @@ from ..shop import Shop
 from ..stage import Stage, scenario
 
 DOCS = Path(__file__).parents[3] / "docs"
-VARIABLES = {"$__rate_interval": "20s", "$replica_set": "main", "$cell": "zone1"}
+VARIABLES = {"$__rate_interval": "20s", "$replica_set": "main", "$cell": "zone1", "$keyspace": ".*"}
 # promtool does not read OpenMetrics, whose HELP lines lack `_total`. The names in milliseconds stay for existing users.
 ACCEPTED = ("_total no help text", "_ms metric names should not contain abbreviated units")
 

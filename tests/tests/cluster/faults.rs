@@ -49,6 +49,7 @@ const FAULTS: &[Fault] = faults! {
     servers::nobody_to_hand_over_to: "blocked", "FailoverBlocked";
     servers::other_engine: "tables-not-copied", "";
     servers::lag: "lag lock-wait", "Lag SwitchoverTakenBack";
+    servers::flood_of_slow_queries: "query-overload query-rule", "QueryOverload";
     servers::replica_cut_off: "replication-stopped", "ReplicationStopped SourceSilent";
     servers::mysqld_cannot_start: "mysqld-down", "MysqldDown Blocked";
     servers::replicas_hang: "writes-wait", "WritesHang CommitsWait";
@@ -127,6 +128,7 @@ const ELSEWHERE: &[(FindingId, &str)] = &[
         FindingId::TableCacheShort,
         "tests/movement/scenarios/servers.py",
     ),
+    (FindingId::ServerFull, "tests/overload/storms.py"),
     (FindingId::VersionMixed, "tests/scripts/upgrade-mysql"),
     (
         FindingId::RowsDiffer,

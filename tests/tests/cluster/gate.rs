@@ -10,8 +10,8 @@ use vt_tests::cluster::{
 };
 
 use super::{
-    backups, create_keyspace, demo, failover, one_database, policy, router_tls, sharded_changes,
-    sharded_keys, sharding, succeeds, users,
+    backups, create_keyspace, demo, failover, one_database, overload, policy, router_tls,
+    sharded_changes, sharded_keys, sharding, succeeds, users,
 };
 
 /// The timeout of `tests/movement/run`. It is long, because the first run downloads Python packages.
@@ -54,11 +54,13 @@ mod one_set {
 
     scenarios! { play:
         a_cluster_comes_up_and_stays_up => failover::come_up,
+        a_block_holds_for_a_prepared_statement_on_every_router => overload::block_a_prepared_statement,
         a_dead_host_of_the_primary_is_replaced_and_returns => failover::kill_host,
         a_dropped_table_comes_back_with_the_writes_of_two_epochs => backups::restore_a_dropped_table,
         a_failover_outlives_the_coordinator_that_leads_it => failover::kill_leader,
         a_killed_mysqld_of_the_primary_is_replaced => failover::kill_primary,
         a_policy_changes_under_load_and_holds_after_a_failover => policy::change_the_policy,
+        agents_restart_under_open_transactions => overload::restart_agents,
         clients_do_not_notice_a_planned_switchover => failover::switch_over,
         four_shards_answer_as_one_server => sharding::answers_as_one_server,
         killed_agents_leave_mysqld_alone => failover::kill_agents,

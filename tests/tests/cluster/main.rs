@@ -31,6 +31,7 @@ mod missing_data;
 mod on_call;
 mod one_database;
 mod operations;
+mod overload;
 mod policy;
 mod router_tls;
 mod sessions;

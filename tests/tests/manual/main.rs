@@ -21,6 +21,7 @@ const METRICS: [(&str, &[&str]); 5] = [
         "vt_router_",
         &[
             "agent/router/src/observe/metrics.rs",
+            "agent/router/src/observe/top_statements.rs",
             "agent/router/src/spans.rs",
             "agent/src/app/health.rs",
         ],

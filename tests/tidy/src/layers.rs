@@ -136,6 +136,7 @@ pub const LAYERS: &[Layers] = &[
             &["rights"],
             &["state"],
             &["pool"],
+            &["overload"],
             &["net", "observe"],
             &[
                 "error",

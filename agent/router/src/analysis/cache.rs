@@ -80,7 +80,7 @@ impl StatementCache {
 /// Whether the classification can be cached: it must not depend on a literal, or on an offset after one.
 fn is_plain(first: &Statement) -> bool {
     is_query(&first.kind)
-        && (first.traits.is_empty() || first.traits == Traits::LOCKING_READ)
+        && [Traits::NONE, Traits::LOCKING_READ, Traits::SLEEPS].contains(&first.traits)
         && first.schemas.is_empty()
         && first.rest.is_none()
 }

@@ -13,7 +13,7 @@ use super::reads::{awaited, has_own_writes, may_go_to_primary};
 use super::relay::given_up;
 use super::retry::{Retries, must_slow_down, slow_down, wait};
 use super::route::{Resolution, resolve};
-use super::settle::{keep_if_whole, survive_loss};
+use super::settle::{keep_if_whole, release_diagnostics, survive_loss};
 use super::{Request, Worker};
 use crate::error::RouterError;
 use crate::pool::CheckoutError;
@@ -34,6 +34,9 @@ pub async fn acquire(
         Box::pin(super::moving::wait_for_shards(worker, state, request)).await?;
     }
     let lease = pin!(find(worker, state, request, retries)).await?;
+    if let Some(usage) = &lease.place.bucket.limit.usage {
+        state.work.admit(&usage.ended);
+    }
     // Row counts must come from the connection that ran the previous statement, with nothing run on it since.
     if request.traits.intersects(Traits::COUNTS)
         && state.answered > 0
@@ -63,12 +66,16 @@ async fn find(
                 Box::pin(slow_down(worker, state, place, request, retries)).await?;
                 continue;
             }
+            if is_held_back(state) {
+                Box::pin(wait_with_connection(worker, state, request)).await?;
+                continue;
+            }
         }
         if let Some(lease) = state.lease.take() {
             let kept = pin!(keep_lease(worker, state, lease, &resolution, request)).await?;
             match kept {
-                Kept::Yes(lease) => {
-                    match pin!(check_reads(worker, state, lease, request, retries)).await? {
+                Kept::Yes(it) => {
+                    match pin!(check_reads(worker, state, it, request, retries)).await? {
                         Some(lease) => return Ok(lease),
                         None => continue,
                     }
@@ -80,10 +87,9 @@ async fn find(
         let place = match resolution {
             Resolution::Ready(place) => place,
             Resolution::Refuse(error) => return Err(error),
-            Resolution::Wait {
-                role: Role::Replica,
-                ..
-            } if state.role() == Role::Split => {
+            Resolution::Wait { role, .. }
+                if (role, state.role()) == (Role::Replica, Role::Split) =>
+            {
                 retries.at_primary = true;
                 continue;
             }
@@ -109,13 +115,48 @@ async fn find(
         match lent {
             Ok(connection) => {
                 let lease = Lease { connection, place };
-                let lease = pin!(check_reads(worker, state, lease, request, retries)).await?;
-                if let Some(lease) = lease {
-                    return Ok(lease);
+                if let Some(it) = pin!(check_reads(worker, state, lease, request, retries)).await? {
+                    return Ok(it);
                 }
             }
             Err(absent) => Box::pin(go_on(worker, state, &place, absent, request, retries)).await?,
         }
+    }
+}
+
+/// Whether a slow statement has to wait for an overloaded server although its session has kept a connection.
+#[inline]
+pub(super) fn is_held_back(state: &State) -> bool {
+    let usage = state
+        .lease
+        .as_ref()
+        .and_then(|it| it.place.bucket.limit.usage.as_ref());
+    // Others may be waiting for the locks of such a session.
+    usage.is_some_and(|it| it.holds_back(&state.work))
+        && !state.is_in_transaction()
+        && !state.pins.has_table_locks
+        && state.pins.locks.is_empty()
+}
+
+async fn wait_with_connection(
+    worker: &Worker,
+    state: &mut State,
+    request: &Request,
+) -> Result<(), RouterError> {
+    if !request.traits.intersects(Traits::ASKS_BACK) {
+        release_diagnostics(worker, state);
+    }
+    let Some(usage) = state
+        .lease
+        .as_ref()
+        .and_then(|it| it.place.bucket.limit.usage.as_ref())
+    else {
+        return Ok(());
+    };
+    let mut deadline = None;
+    tokio::select! {
+        entered = worker.pool.enter_gate(usage, &state.work, &mut deadline) => Ok(entered?),
+        () = state.process.interrupted() => Err(RouterError::Interrupted),
     }
 }
 
@@ -391,7 +432,12 @@ async fn checkout(
     place: &Rc<ServerPlace>,
 ) -> Result<Result<Box<Connection>, Absent>, RouterError> {
     loop {
-        let lent = pin!(worker.pool.checkout(place, state.id, state.waits_briefly)).await;
+        let lent = pin!(
+            worker
+                .pool
+                .checkout(place, (state.id, &state.work), state.waits_briefly)
+        )
+        .await;
         let mut connection = match lent {
             Ok(connection) => connection,
             Err(CheckoutError::Exhausted { size }) => {
@@ -414,6 +460,7 @@ async fn checkout(
                     limit_ms: worker.pool.wait_ms(),
                 });
             }
+            Err(CheckoutError::Overload(error)) => return Err(error.into()),
             Err(CheckoutError::Connect(error)) => {
                 return connect_failed(place, &state.user, error).map(Err);
             }

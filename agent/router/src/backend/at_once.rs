@@ -8,7 +8,7 @@ use std::task::Context;
 use vt_wire::ServerStatus;
 use vt_wire::scanner::{Answer, Event, ResponseScanner, Summary};
 
-use super::acquire::{is_outdated, wanted};
+use super::acquire::{is_held_back, is_outdated, wanted};
 use super::attempt::{Progress, address_statement};
 use super::head::Head;
 use super::reads::awaited;
@@ -31,7 +31,11 @@ pub fn acquire(worker: &Worker, state: &mut State, request: &Request) -> Option<
         let ends_there = request.only_ends && state.is_in_transaction() && lease.place.is_primary();
         let fits = (Rc::ptr_eq(&place, &lease.place) || ends_there)
             && !is_outdated(state, lease, &place, request)
-            && !super::acquire::lacks_insert_id(worker, state, lease, request);
+            && !super::acquire::lacks_insert_id(worker, state, lease, request)
+            && !is_held_back(state);
+        if let Some(usage) = lease.place.bucket.limit.usage.as_ref().filter(|_| fits) {
+            state.work.admit(&usage.ended);
+        }
         return state.lease.take_if(|_| fits);
     }
     if state.is_pinned() {
@@ -40,7 +44,7 @@ pub fn acquire(worker: &Worker, state: &mut State, request: &Request) -> Option<
     let wanted = wanted(state, &place);
     let connection = worker
         .pool
-        .lend_at_once(&place, state.id, |it| adopt(it, &wanted))?;
+        .lend_at_once(&place, (state.id, &state.work), |it| adopt(it, &wanted))?;
     Some(Lease { connection, place })
 }
 

@@ -122,6 +122,8 @@ impl<'a, 's> Exchange<'a, 's> {
         let relay = Relay {
             is_batch: request.is_batch,
             may_commit: self.may_commit(request),
+            fails_if_stopped: request.is_read_only
+                || request.traits.contains(vt_sql::Traits::PROCEDURE),
             worker: self.worker,
             place: self.place,
             connection: &mut *self.connection,

@@ -104,6 +104,9 @@ pub struct Relay<'a, 's> {
     pub file: Option<&'a [u8]>,
     /// Whether the statement may commit some work before it fails.
     pub may_commit: bool,
+    /// Whether a statement that a rule has stopped gets the rule's error even if the server reports success: it changes
+    /// nothing, or it is a CALL, which may have done any part of its work anyway.
+    pub fails_if_stopped: bool,
     /// Whether the response has several results that are buffered, and count as one.
     pub is_batch: bool,
     /// When the statement's time limit expires.
@@ -316,6 +319,9 @@ impl Relay<'_, '_> {
                 }
                 _ => {}
             }
+            if done && ends_result && self.connection.killing.is_some() {
+                changed = self.error_for_stopped_query().or(changed);
+            }
             ready += consumed;
             if let Some(payload) = changed {
                 ready = replace_packet(&mut self.connection.channel, start, length, &payload);
@@ -340,13 +346,29 @@ impl Relay<'_, '_> {
         }
     }
 
+    /// What replaces the end of a query's rows if a rule or an overload has stopped it. MySQL lets some functions, such
+    /// as SLEEP(), return early instead of failing, and the client must not take that for the result.
+    fn error_for_stopped_query(&self) -> Option<Vec<u8>> {
+        let is_shown = !matches!(self.sink, Sink::Kept(_));
+        let is_stopped = self.fails_if_stopped && is_shown && self.state.work.was_stopped();
+        Some(
+            self.state
+                .process
+                .stop_reason()
+                .filter(|_| is_stopped)?
+                .payload(),
+        )
+    }
+
     /// Decides what to do with a server's error. `is_all`: the error is the first packet of the response.
     fn judge(&self, error: &ErrPacket<'_>, is_all: bool) -> Judgement {
         let is_open = leaves_outcome_open(error.code)
             || (self.may_commit
                 && self.place.is_primary()
                 && refuses_writes(error.code, error.message));
-        let is_interrupted = error.code == error_code::QUERY_INTERRUPTED;
+        // A KILL that arrives just before the commit makes a hook fail, and the statement is rolled back.
+        let is_interrupted = error.code == error_code::QUERY_INTERRUPTED
+            || error.code == error_code::RUN_HOOK_ERROR && self.connection.killing.is_some();
         match not_run(error, self.must_write(), self.executes) {
             _ if is_open && is_all => Judgement::Stop(Stop::Lost),
             _ if is_open => Judgement::Replace(self.outcome_unknown()),
@@ -370,10 +392,8 @@ impl Relay<'_, '_> {
             None if is_all && self.is_late && is_interrupted => {
                 Judgement::Replace(self.worker.too_long().payload())
             }
-            None if is_interrupted
-                && let Some((limit_ms, setting)) = self.state.process.expired() =>
-            {
-                Judgement::Replace(RouterError::StatementTooLong { limit_ms, setting }.payload())
+            None if is_interrupted && let Some(reason) = self.state.process.stop_reason() => {
+                Judgement::Replace(reason.payload())
             }
             _ => self
                 .renamed(error)

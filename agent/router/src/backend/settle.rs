@@ -266,6 +266,19 @@ pub fn keep_if_whole(
     }
 }
 
+/// Returns a connection to the pool that the session keeps only for its last warnings. Otherwise the clients whose
+/// statements are refused or stopped would use up the pool.
+pub fn release_diagnostics(worker: &Worker, state: &mut State) {
+    if state.is_bound() || state.pins.xa != Xa::None {
+        return;
+    }
+    if let Some(mut lease) = state.lease.take() {
+        state.pins.diagnostics = false;
+        lease.connection.needs_reset = true;
+        worker.pool.put_back(&lease.place.bucket, lease.connection);
+    }
+}
+
 /// Releases the session's connection. It is reset in the background, and then returned to the pool.
 pub fn release(worker: &Worker, state: &mut State) {
     let Some(Lease {

@@ -3,6 +3,7 @@
 //!
 //! A statement that may have run is retried only if running it twice is harmless, and then only once.
 
+use std::io::ErrorKind;
 use std::pin::pin;
 use std::time::Duration;
 
@@ -33,12 +34,13 @@ pub async fn run(
     let mut retries = Retries::default();
     loop {
         let since = request.span.is_some().then(Instant::now);
-        let begun = request.begun.take();
-        let started = begun.as_ref().map(|it| it.started.into());
-        let progress = begun.as_ref().map_or(Progress::Unsent, |it| it.progress);
-        let lease = match begun {
-            Some(begun) => begun.lease,
-            None => pin!(acquire(worker, state, request, &mut retries)).await?,
+        let (lease, started, progress) = match request.begun.take() {
+            Some(begun) => (begun.lease, Some(begun.started.into()), begun.progress),
+            None => {
+                let acquired = pin!(acquire(worker, state, request, &mut retries));
+                let lease = pin!(unless_closed(sink, acquired)).await?;
+                (lease, None, Progress::Unsent)
+            }
         };
         let (mut connection, place) = (lease.connection, lease.place);
         note_attempt(request, since, (&place, &connection));
@@ -75,8 +77,7 @@ pub async fn run(
                 return Err(RouterError::UnknownStatement(0).into());
             }
             Attempt::NotRun(_) | Attempt::Lost { .. } if connection.deferred.begins => {
-                let lease = Lease { connection, place };
-                Box::pin(begin_again(worker, state, lease)).await?;
+                Box::pin(begin_again(worker, state, Lease { connection, place })).await?;
                 continue;
             }
             Attempt::NotRun(why) => {
@@ -92,6 +93,18 @@ pub async fn run(
         };
         let next = before_next(worker, state, &place, request, &mut retries, why);
         Box::pin(next).await?;
+    }
+}
+
+/// Stops waiting when the client leaves, or an overloaded server would work only for clients that have given up.
+async fn unless_closed(
+    sink: &mut Sink<'_>,
+    acquired: impl Future<Output = Result<Lease, RouterError>>,
+) -> Result<Lease, Failure> {
+    tokio::select! {
+        biased;
+        lease = acquired => Ok(lease?),
+        () = sink.closed() => Err(Failure::Client(ErrorKind::ConnectionReset.into())),
     }
 }
 

@@ -24,7 +24,7 @@ pub struct Inspector<'a> {
     pub(super) first: Shard,
 }
 
-fn literal(name: &[u8]) -> String {
+pub(super) fn literal(name: &[u8]) -> String {
     format!("0x{}", hex(name))
 }
 

@@ -80,7 +80,16 @@ fn end_span(
 
 /// Records a statement's outcome. A slow or sampled one is also logged, as its digest: literals must not be logged.
 pub fn record_digest(worker: &Worker, state: &State, digest: DigestId, outcome: DigestSample) {
-    worker.digests.record(digest, outcome);
+    if !worker.digests.record(digest, outcome) {
+        let (sender, sql) = (
+            (&*state.user, state.database_name()),
+            state.process.activity().text,
+        );
+        worker
+            .digests
+            .restore(digest, sender, &sql, &state.common.lex);
+        worker.digests.record(digest, outcome);
+    }
     if let Some(line) = worker.statement_log.admit(outcome.elapsed, Instant::now) {
         log(worker, state, (digest, outcome), line);
     }

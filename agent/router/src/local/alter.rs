@@ -9,9 +9,9 @@ use vt_sql::ddl::{
 use vt_sql::splice::qualified;
 use vt_wire::error_code::{NOT_SUPPORTED_YET, sql_state};
 
-use super::LocalReply;
 use super::deletes::watches_delete;
 use super::migrations::{Migrations, cannot_copy, refused, uuid_row};
+use super::{LocalReply, long_transactions};
 use crate::analysis::prepare::{Source, source};
 use crate::analysis::statements_with_text;
 use crate::backend::own_account::if_table_exists;
@@ -20,7 +20,7 @@ use crate::catalog::is_sharded;
 use crate::definitions::Inspector;
 use crate::error::RouterError;
 use crate::execute::{Executor, Reply, run_yielding};
-use crate::state::{Database, State, variables::DdlStrategy};
+use crate::state::{Database, Role, State, variables::DdlStrategy};
 
 fn divergences(state: &State, sql: &[u8]) -> Vec<Divergence> {
     let mut found = Divergence::find(&decode(sql, &state.charset()), &state.common.lex);
@@ -33,8 +33,8 @@ fn divergences(state: &State, sql: &[u8]) -> Vec<Divergence> {
     found
 }
 
-/// The keyspace of an ALTER TABLE that should run as an online workflow if its table needs that.
-fn keyspace_for_online(worker: &Worker, state: &State, sql: &[u8]) -> Option<String> {
+/// The keyspace and the table of an ALTER TABLE, CREATE INDEX or DROP INDEX, unless the session targets a shard.
+fn altered_table(state: &State, sql: &[u8]) -> Option<(String, String)> {
     let options = state.common.lex.for_utf8();
     let change = TableChange::parse(&decode(sql, &state.charset()), &options)?;
     let own = match state.database() {
@@ -42,8 +42,14 @@ fn keyspace_for_online(worker: &Worker, state: &State, sql: &[u8]) -> Option<Str
         Some(Database::Shard { .. }) => return None,
         _ => None,
     };
+    Some((change.schema.or(own.cloned())?, change.table))
+}
+
+/// The keyspace of an ALTER TABLE that should run as an online workflow if its table needs that.
+fn keyspace_for_online(worker: &Worker, state: &State, sql: &[u8]) -> Option<String> {
+    let (name, _) = altered_table(state, sql)?;
     let snapshot = worker.topology.load();
-    let keyspace = snapshot.keyspace(change.schema.as_ref().or(own)?)?;
+    let keyspace = snapshot.keyspace(&name)?;
     let is_wanted = state
         .common
         .variables
@@ -95,8 +101,23 @@ impl OnlineAlter<'_, '_> {
         let outcome = self.alter_by_workflow(sql).await?;
         if outcome.is_none() && self.executor.state.broken.is_none() {
             self.check_replicas_agree(sql).await?;
+            self.wait_for_long_transactions(sql).await?;
         }
         Ok(outcome)
+    }
+
+    async fn wait_for_long_transactions(&mut self, sql: &[u8]) -> Result<(), Failure> {
+        let state = &*self.executor.state;
+        let is_free =
+            !state.pins.has_table_locks && matches!(state.role(), Role::Primary | Role::Split);
+        let Some((keyspace, table)) = altered_table(state, sql).filter(|_| is_free) else {
+            return Ok(());
+        };
+        let name = defined_table(sql, &state.common.lex).unwrap_or_default();
+        if self.is_temporary(&keyspace, &name).await.unwrap_or(true) {
+            return Ok(());
+        }
+        long_transactions::wait_for(self.executor, (&keyspace, &table), sql).await
     }
 
     async fn alter_by_workflow(&mut self, sql: &[u8]) -> Result<Option<LocalReply>, Failure> {

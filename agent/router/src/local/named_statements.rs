@@ -19,6 +19,7 @@ use crate::state::NamedStatement;
 const KEPT_BYTES_MAX: usize = 4 << 20;
 /// The minimum size charged per statement, so that their number is bounded too.
 const STATEMENT_BYTES_MIN: usize = 1 << 10;
+const DIGESTS_MAX: usize = KEPT_BYTES_MAX / STATEMENT_BYTES_MIN;
 
 pub enum NamedAction {
     /// The statement is forwarded to a server, as in an unsharded keyspace.
@@ -99,6 +100,7 @@ impl NamedStatements<'_, '_> {
             None => return Ok(NamedAction::Forward),
         };
         let inner = analyse(&text, &self.executor.state.common.lex)?;
+        self.keep_digest(&name, &text);
         let catalog = self.executor.catalog_for(&inner);
         let catalog = catalog.or_else(|| self.executor.catalog_for(analysis));
         let is_watched = inner.first.kind == Kind::Ddl
@@ -140,6 +142,18 @@ impl NamedStatements<'_, '_> {
         };
         state.named_statements.insert(name, statement);
         Ok(action)
+    }
+
+    /// Lets EXECUTE be counted, and be matched by query rules, as the statement that it runs.
+    fn keep_digest(&mut self, name: &[u8], text: &[u8]) {
+        let (digests, state) = (&self.executor.worker.digests, &mut *self.executor.state);
+        let digest = digests.find(&state.user, state.database_name(), text, &state.common.lex);
+        if state.named_digests.len() >= DIGESTS_MAX {
+            state.named_digests.pop_first();
+        }
+        if name.len() <= STATEMENT_BYTES_MIN {
+            state.named_digests.insert(name.to_vec(), digest);
+        }
     }
 
     /// The statement's SQL with each `?` replaced by the value of a variable in `using`.

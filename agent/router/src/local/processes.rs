@@ -181,6 +181,10 @@ impl Processes<'_> {
                     number(figures.shards().into()),
                     number(figures.rows_shipped.into()),
                     Some(figures.advice.into_bytes()),
+                    text(&name.id.map(|it| it.to_string()).unwrap_or_default()),
+                    number(figures.held.as_micros()),
+                    number(figures.connections.into()),
+                    number(figures.first_seen_unix_ms.into()),
                 ]
             })
             .collect();
@@ -202,6 +206,9 @@ impl Processes<'_> {
         let mut columns = texts.map(|name| Column::text(name.as_bytes())).to_vec();
         columns.extend(numbers);
         columns.push(Column::text(b"Advice"));
+        columns.push(Column::text(b"Id"));
+        let later = ["Held_us", "Connections", "First_seen_unix_ms"];
+        columns.extend(later.map(|name| Column::number(name.as_bytes())));
         LocalReply::rows(columns, rows)
     }
 }

@@ -164,6 +164,11 @@ impl EventLoop {
         current.ok_or_else(|| io::Error::other("this thread has no event loop"))
     }
 
+    pub(super) fn unwatch(&self, socket: BorrowedFd<'_>) {
+        // This fails only if it is not watched.
+        let _ = epoll::delete(&self.epoll, socket);
+    }
+
     fn waker_for(&self, index: usize) -> Arc<TaskWaker> {
         Arc::new(TaskWaker {
             index,

@@ -51,6 +51,11 @@ impl<T: AsFd> Polled<T> {
 }
 
 impl Polled<TcpListener> {
+    /// Closing alone would not end the events while another descriptor, or another process, has the same listener.
+    pub fn close(self) {
+        self.events.unwatch(self.socket.as_fd());
+    }
+
     /// The listener must be non-blocking.
     pub fn poll_accept(&self, context: &Context<'_>) -> Poll<io::Result<(TcpStream, SocketAddr)>> {
         ready!(self.poll_readable(context));

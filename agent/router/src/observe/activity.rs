@@ -6,19 +6,20 @@
 use std::{
     cmp::Reverse,
     collections::BTreeMap,
-    mem,
     sync::{Arc, Mutex, PoisonError},
     time::{Duration, Instant},
 };
 
 use vt_proto::inspection::keyspace_of;
 use vt_proto::wire::{
-    BusySession, Inspect, Inspection, KeyspaceLoad, RouterLoad, ServerConnection, StatementKind,
+    BusySession, Inspect, Inspection, KeyspaceLoad, RouterLoad, RuleCounts, ServerConnection,
+    StatementKind,
 };
 
 use super::{
     digests::{Figures, Name},
     processlist::{Activity, Process, UsedConnection},
+    window::Window,
 };
 use crate::Shared;
 
@@ -28,27 +29,6 @@ const STATEMENTS_PERIOD: Duration = Duration::from_secs(60);
 const LONG: Duration = Duration::from_secs(1);
 const ROWS_MAX: usize = 200;
 const WAITING_MAX: usize = 2_000;
-
-/// Two earlier samples of some counters. Rates are measured from the older one, however often they are read.
-struct Window<T> {
-    older: (Instant, T),
-    newer: (Instant, T),
-}
-
-impl<T: Default> Window<T> {
-    fn new(now: Instant) -> Self {
-        Self {
-            older: (now, T::default()),
-            newer: (now, T::default()),
-        }
-    }
-
-    fn move_on(&mut self, now: Instant, period: Duration, look: impl FnOnce() -> T) {
-        if now.duration_since(self.newer.0) >= period {
-            self.older = mem::replace(&mut self.newer, (now, look()));
-        }
-    }
-}
 
 /// Statements and failures since the router started, by keyspace.
 type Counts = [BTreeMap<String, u64>; 2];
@@ -125,6 +105,9 @@ impl Watcher {
         let long = self.shared.processlist.long_statements(LONG);
         let mut inspection = Inspection {
             reports_keyspaces: true,
+            rule_counts: Some(RuleCounts {
+                affected: self.shared.overload.rules.counts().into_iter().collect(),
+            }),
             keyspaces: keyspaces(counts, &windows.keyspaces.older, long),
             load: Some(RouterLoad {
                 statements_per_s: per_s(recent.count, *since),
@@ -190,7 +173,11 @@ fn statements(
     let none = Figures::default();
     let kind = |(name, figures): (Name, Figures)| {
         let figures = figures.since(before.get(&name).unwrap_or(&none));
-        (figures.count > 0).then(|| StatementKind {
+        (figures.count > 0 || !figures.held.is_zero()).then(|| StatementKind {
+            id: name.id.map(|it| it.to_string()).unwrap_or_default(),
+            held_us: number(figures.held.as_micros()),
+            connections: figures.connections,
+            first_seen_unix_ms: figures.first_seen_unix_ms,
             text: String::from_utf8_lossy(&name.text).into_owned(),
             database: name.database,
             user: name.user,
@@ -207,7 +194,7 @@ fn statements(
         })
     };
     let mut kinds = Vec::from_iter(now.into_iter().filter_map(kind));
-    kinds.sort_by_key(|it| Reverse(it.total_us));
+    kinds.sort_by_key(|it| Reverse(it.cost_us()));
     kinds
 }
 
@@ -233,6 +220,7 @@ fn session(process: &Process, activity: Activity) -> BusySession {
         database: activity.database.unwrap_or_default(),
         command: activity.command.to_owned(),
         time_ms: ms(activity.since),
+        connected_s: process.entered.elapsed().as_secs(),
         transaction_ms: activity.transaction_since.map(ms),
         kept_for: Vec::from_iter(activity.kept_for.reasons()).join(", "),
         state: activity.state.to_owned(),
@@ -246,22 +234,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_load_statistics_window_spans_one_to_two_periods_however_often_it_is_polled() {
-        let start = Instant::now();
-        let mut window = Window::<u64>::new(start);
-        for second in 1..=35 {
-            window.move_on(start + Duration::from_secs(second), LOAD_PERIOD, || second);
-        }
-        assert_eq!((window.older.1, window.newer.1), (20, 30));
-    }
-
-    #[test]
     fn the_activity_report_omits_statements_that_did_not_run_recently() {
         let kind = |text: &str, count, ms| {
             let name = Name {
                 user: "shop".to_owned(),
                 database: "commerce".to_owned(),
                 text: text.into(),
+                id: None,
             };
             let mut figures = Figures::default();
             (figures.count, figures.total) = (count, Duration::from_millis(ms));

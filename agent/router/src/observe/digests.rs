@@ -2,31 +2,36 @@
 //!
 //! Literals are never stored, so that application data is not exposed here.
 
+mod figures;
+
 use std::collections::{BTreeMap, HashMap};
 use std::hash::BuildHasher;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::{Duration, Instant};
+use std::sync::{Arc, LazyLock, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, SystemTime};
 
 use foldhash::quality::RandomState;
-use vt_sql::{LexOptions, append_key};
+use vt_proto::query_rule::StatementId;
+use vt_sql::{LexOptions, Lexer, append_key};
 
-/// The most digests per thread. Further statements are counted together, without a text.
+pub use self::figures::{Cost, DigestSample, Figures};
+
+/// The most digests per thread. Those that have not run for longest then make room.
 const DIGESTS_MAX: usize = 2_000;
+/// How many are dropped at a time, because finding them takes a pass over all.
+const DROPPED_AT_ONCE: usize = DIGESTS_MAX / 8;
 /// The most bytes of a statement's text that are shown.
 const TEXT_LENGTH_MAX: usize = 1_024;
 /// A key buffer larger than this is freed. Otherwise each thread would keep the memory of its longest statement.
 const KEY_BYTES_KEPT: usize = 256 << 10;
-/// The most bytes of a digest's advice text that are kept.
-const ADVICE_LENGTH_MAX: usize = 256;
-/// Latency histogram buckets: four per doubling of the microseconds, up to 15 minutes.
-const BUCKETS: usize = 120;
 
-/// Identifies a digest within one thread.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct DigestId(u64);
+static HASHER: LazyLock<RandomState> = LazyLock::new(RandomState::default);
 
-/// The digest for all statements beyond `DIGESTS_MAX`.
-const OTHERS: DigestId = DigestId(0);
+/// Identifies a statement of one user in one database, on all threads of this router.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub struct DigestId {
+    hash: u64,
+    pub statement: StatementId,
+}
 
 /// The digest statistics of all threads.
 #[derive(Debug, Default)]
@@ -42,10 +47,13 @@ pub struct ThreadDigests {
 
 #[derive(Debug, Default)]
 struct Table {
-    hasher: RandomState,
-    digests: HashMap<DigestId, Digest, foldhash::fast::RandomState>,
+    digests: HashMap<u64, Digest, foldhash::fast::RandomState>,
     /// The buffer for the key being looked up, reused to avoid allocations.
     key: Vec<u8>,
+    /// Counts the digests that were created. It is the clock by which they age.
+    created: u64,
+    /// The digests that held connections at the last sample.
+    holding: Vec<u64>,
 }
 
 /// The identity of a digest: user, database, and the statement without its literals.
@@ -53,73 +61,17 @@ struct Table {
 pub struct Name {
     pub user: String,
     pub database: String,
+    /// Empty, like the id, for the sum of the digests that were dropped.
     pub text: Vec<u8>,
+    pub id: Option<StatementId>,
 }
 
 #[derive(Debug, Clone)]
 struct Digest {
     name: Name,
     figures: Figures,
-}
-
-/// The statistics of a digest: how often it ran, and with what outcome.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Figures {
-    pub count: u64,
-    pub errors: u64,
-    pub rows: u64,
-    pub affected_rows: u64,
-    pub total: Duration,
-    pub longest: Duration,
-    /// The sum of (shards queried - 1) over all executions, so single-shard statements add nothing.
-    pub further_shards: u64,
-    /// How many statements queried more than one shard.
-    pub multi_shard_count: u64,
-    pub rows_shipped: u64,
-    /// The latest advice on how this statement could avoid querying all shards, or empty.
-    pub advice: String,
-    /// When `advice` was recorded.
-    advised: Option<Instant>,
-    latencies: [u32; BUCKETS],
-}
-
-impl Default for Figures {
-    fn default() -> Self {
-        Self {
-            count: 0,
-            errors: 0,
-            rows: 0,
-            affected_rows: 0,
-            total: Duration::ZERO,
-            longest: Duration::ZERO,
-            further_shards: 0,
-            multi_shard_count: 0,
-            rows_shipped: 0,
-            advice: String::new(),
-            advised: None,
-            latencies: [0; BUCKETS],
-        }
-    }
-}
-
-/// The outcome of one finished statement.
-#[derive(Debug, Clone, Copy)]
-pub struct DigestSample {
-    pub elapsed: Duration,
-    pub is_error: bool,
-    pub rows: u64,
-    pub affected_rows: u64,
-}
-
-/// The cost of one statement that was planned over shards.
-#[derive(Debug, Clone, Copy)]
-pub struct Cost<'a> {
-    /// The number of shards queried. Zero counts as one.
-    pub shards: u64,
-    /// The number of rows transferred between replica sets.
-    pub rows_shipped: u64,
-    /// Advice on how to avoid a scatter: a sentence without literals.
-    pub advice: Option<&'a str>,
+    /// The value of `Table::created` when it was last used.
+    used_at: u64,
 }
 
 impl Digests {
@@ -150,7 +102,7 @@ impl Digests {
         let threads = self.threads.lock().unwrap_or_else(PoisonError::into_inner);
         let mut counts = BTreeMap::new();
         for thread in threads.iter() {
-            for Digest { name, figures } in thread.lock().digests.values() {
+            for Digest { name, figures, .. } in thread.lock().digests.values() {
                 match counts.get_mut(&name.database) {
                     Some(count) => *count += figures.count,
                     None => drop(counts.insert(name.database.clone(), figures.count)),
@@ -174,8 +126,14 @@ impl Digests {
             }
         }
         let mut sums: Vec<_> = sums.into_iter().collect();
-        sums.sort_by_key(|(_, figures)| std::cmp::Reverse(figures.total));
+        sums.sort_by_key(|(_, figures)| std::cmp::Reverse(figures.cost()));
         sums
+    }
+
+    #[must_use]
+    pub fn name(&self, id: DigestId) -> Option<Name> {
+        let threads = self.threads.lock().unwrap_or_else(PoisonError::into_inner);
+        threads.iter().find_map(|it| it.name(id))
     }
 }
 
@@ -197,51 +155,83 @@ impl ThreadDigests {
         let table = &mut *table;
         table.key.clear();
         write_key(&mut table.key);
-        let hash = table.hasher.hash_one((user, database, &table.key, options));
-        let id = DigestId(hash.max(1));
+        let hash = HASHER.hash_one((user, database, &table.key, options));
+        let statement = match table.touch(hash) {
+            Some(digest) => digest.name.id.unwrap_or_default(),
+            None => {
+                let statement = StatementId::of_key(&table.key);
+                table.add(DigestId { hash, statement }, user, database);
+                statement
+            }
+        };
         if table.key.capacity() > KEY_BYTES_KEPT {
-            table.key.truncate(TEXT_LENGTH_MAX);
-            table.key.shrink_to_fit();
+            table.key = Vec::new();
         }
-        if table.digests.contains_key(&id) {
-            return id;
+        DigestId { hash, statement }
+    }
+
+    /// Creates a dropped digest again, for a statement whose id a cache has kept. `sql` may be cut off anywhere.
+    #[cold]
+    pub fn restore(
+        &self,
+        id: DigestId,
+        (user, database): (&str, &str),
+        mut sql: &[u8],
+        options: &LexOptions,
+    ) {
+        if sql.len() >= TEXT_LENGTH_MAX {
+            // The last token may be the beginning of a literal.
+            sql = &sql[..Lexer::new(sql, options)
+                .last()
+                .map_or(0, |it| it.span.start)];
         }
-        let text = match table.digests.len() < DIGESTS_MAX {
-            true => table.key[..table.key.len().min(TEXT_LENGTH_MAX)].to_vec(),
-            false if table.digests.contains_key(&OTHERS) => return OTHERS,
-            false => Vec::new(),
-        };
-        let id = if text.is_empty() { OTHERS } else { id };
-        let name = Name {
-            user: user.to_owned(),
-            database: database.to_owned(),
-            text,
-        };
-        let figures = Figures::default();
-        table.digests.insert(id, Digest { name, figures });
-        id
+        let mut table = self.lock();
+        table.key.clear();
+        append_key(sql, options, &mut table.key);
+        table.add(id, user, database);
     }
 
     /// The user, database and literal-free text of a digest.
     #[must_use]
     pub fn name(&self, id: DigestId) -> Option<Name> {
         let table = self.lock();
-        table.digests.get(&id).map(|digest| digest.name.clone())
+        table
+            .digests
+            .get(&id.hash)
+            .map(|digest| digest.name.clone())
     }
 
-    /// Counts a statement.
-    pub fn record(&self, id: DigestId, outcome: DigestSample) {
-        if let Some(digest) = self.lock().digests.get_mut(&id) {
-            digest.figures.record(outcome);
-        }
+    /// Counts a statement. False if its digest has been dropped.
+    pub fn record(&self, id: DigestId, outcome: DigestSample) -> bool {
+        let mut table = self.lock();
+        table
+            .touch(id.hash)
+            .map(|it| it.figures.record(outcome))
+            .is_some()
     }
 
     /// Adds the shards and transferred rows of a statement. Without this call it counts as using one shard.
     pub fn record_cost(&self, id: DigestId, cost: Cost<'_>) {
-        // `OTHERS` mixes all users' statements: advice would fit few of them, and could reveal table names.
-        let advice = cost.advice.filter(|_| id != OTHERS);
-        if let Some(digest) = self.lock().digests.get_mut(&id) {
-            digest.figures.record_cost(Cost { advice, ..cost });
+        if let Some(digest) = self.lock().touch(id.hash) {
+            digest.figures.record_cost(cost);
+        }
+    }
+
+    /// Records a sample that stands for `period`: the digest for each connection that is in use.
+    pub fn record_holders(&self, holders: impl Iterator<Item = DigestId>, period: Duration) {
+        let mut table = self.lock();
+        let table = &mut *table;
+        for hash in table.holding.drain(..) {
+            if let Some(digest) = table.digests.get_mut(&hash) {
+                digest.figures.connections = 0;
+            }
+        }
+        for DigestId { hash, .. } in holders {
+            if let Some(digest) = table.touch(hash) {
+                digest.figures.connections += 1;
+                digest.figures.held += period;
+                table.holding.push(hash);
+            }
         }
     }
 
@@ -250,124 +240,68 @@ impl ThreadDigests {
     }
 }
 
-impl Figures {
-    fn record(&mut self, outcome: DigestSample) {
-        self.count += 1;
-        self.errors += u64::from(outcome.is_error);
-        self.rows += outcome.rows;
-        self.affected_rows = self.affected_rows.saturating_add(outcome.affected_rows);
-        self.total += outcome.elapsed;
-        self.longest = self.longest.max(outcome.elapsed);
-        let bucket = &mut self.latencies[bucket(outcome.elapsed)];
-        *bucket = bucket.saturating_add(1);
+impl Table {
+    #[inline]
+    fn touch(&mut self, hash: u64) -> Option<&mut Digest> {
+        let digest = self.digests.get_mut(&hash)?;
+        digest.used_at = self.created;
+        Some(digest)
     }
 
-    fn record_cost(&mut self, cost: Cost<'_>) {
-        self.further_shards += cost.shards.saturating_sub(1);
-        self.multi_shard_count += u64::from(cost.shards > 1);
-        self.rows_shipped += cost.rows_shipped;
-        if let Some(advice) = cost.advice {
-            let end = advice.floor_char_boundary(ADVICE_LENGTH_MAX);
-            advice[..end].clone_into(&mut self.advice);
-            self.advised = Some(Instant::now());
+    /// Adds the digest whose text is in `key`.
+    #[cold]
+    fn add(&mut self, id: DigestId, user: &str, database: &str) {
+        if self.digests.len() >= DIGESTS_MAX {
+            self.make_room();
         }
+        self.created += 1;
+        let name = Name {
+            user: user.to_owned(),
+            database: database.to_owned(),
+            text: self.key[..self.key.len().min(TEXT_LENGTH_MAX)].to_vec(),
+            id: Some(id.statement),
+        };
+        let mut figures = Figures::default();
+        let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
+        figures.first_seen_unix_ms = now.as_millis() as u64;
+        let used_at = self.created;
+        self.digests.insert(
+            id.hash,
+            Digest {
+                name,
+                figures,
+                used_at,
+            },
+        );
     }
 
-    fn add(&mut self, other: &Self) {
-        self.count += other.count;
-        self.errors += other.errors;
-        self.rows += other.rows;
-        self.affected_rows = self.affected_rows.saturating_add(other.affected_rows);
-        self.total += other.total;
-        self.longest = self.longest.max(other.longest);
-        self.further_shards += other.further_shards;
-        self.multi_shard_count += other.multi_shard_count;
-        self.rows_shipped += other.rows_shipped;
-        if other.advised > self.advised {
-            self.advice.clone_from(&other.advice);
-            self.advised = other.advised;
-        }
-        for (sum, more) in self.latencies.iter_mut().zip(other.latencies) {
-            *sum = sum.saturating_add(more);
-        }
-    }
-
-    /// The difference from an earlier sample. `longest` remains the all-time maximum.
-    #[must_use]
-    pub fn since(mut self, before: &Self) -> Self {
-        self.count = self.count.saturating_sub(before.count);
-        self.errors = self.errors.saturating_sub(before.errors);
-        self.rows = self.rows.saturating_sub(before.rows);
-        self.affected_rows = self.affected_rows.saturating_sub(before.affected_rows);
-        self.total = self.total.saturating_sub(before.total);
-        self.further_shards = self.further_shards.saturating_sub(before.further_shards);
-        self.multi_shard_count = self
-            .multi_shard_count
-            .saturating_sub(before.multi_shard_count);
-        self.rows_shipped = self.rows_shipped.saturating_sub(before.rows_shipped);
-        if self.advised <= before.advised {
-            self.advice.clear();
-            self.advised = None;
-        }
-        for (now, before) in self.latencies.iter_mut().zip(before.latencies) {
-            *now = now.saturating_sub(before);
-        }
-        self
-    }
-
-    /// The total number of shards that these statements queried.
-    #[must_use]
-    pub fn shards(&self) -> u64 {
-        self.count + self.further_shards
-    }
-
-    /// The latency at the given percentile. The result may be up to 25% too high.
-    #[must_use]
-    pub fn percentile(&self, percent: u64) -> Duration {
-        let mut left = (self.count * percent).div_ceil(100);
-        for (bucket, count) in self.latencies.iter().enumerate() {
-            left = left.saturating_sub(u64::from(*count));
-            if left == 0 {
-                return end_of(bucket).min(self.longest);
+    /// Moves the figures of the longest unused digests into one sum for each user and database, so that totals never fall.
+    fn make_room(&mut self) {
+        let unused = self
+            .digests
+            .iter()
+            .filter(|(_, it)| it.figures.connections == 0);
+        let mut ages = Vec::from_iter(unused.map(|(hash, it)| (it.used_at, *hash)));
+        ages.sort_unstable();
+        for (_, hash) in ages.into_iter().take(DROPPED_AT_ONCE) {
+            let Some(mut old) = self.digests.remove(&hash).filter(|it| it.name.id.is_some()) else {
+                continue;
+            };
+            (old.name.text, old.name.id, old.used_at) = (Vec::new(), None, self.created);
+            old.figures.forget_advice();
+            let hash = HASHER.hash_one((&old.name.user, &old.name.database));
+            match self.touch(hash) {
+                Some(sum) => sum.figures.add(&old.figures),
+                None => drop(self.digests.insert(hash, old)),
             }
         }
-        self.longest
     }
-}
-
-fn bucket(elapsed: Duration) -> usize {
-    let microseconds = u64::try_from(elapsed.as_micros())
-        .unwrap_or(u64::MAX)
-        .max(4);
-    let doublings = microseconds.ilog2();
-    let quarter = (microseconds >> (doublings - 2)) & 3;
-    (4 * (doublings as usize - 2) + quarter as usize).min(BUCKETS - 1)
-}
-
-fn end_of(bucket: usize) -> Duration {
-    Duration::from_micros((5 + bucket as u64 % 4) << (bucket / 4))
 }
 
 #[cfg(test)]
 mod tests {
+    use super::figures::tests::{cost, outcome};
     use super::*;
-
-    fn outcome(milliseconds: u64) -> DigestSample {
-        DigestSample {
-            elapsed: Duration::from_millis(milliseconds),
-            is_error: false,
-            rows: 1,
-            affected_rows: 0,
-        }
-    }
-
-    fn cost(shards: u64, rows_shipped: u64, advice: Option<&str>) -> Cost<'_> {
-        Cost {
-            shards,
-            rows_shipped,
-            advice,
-        }
-    }
 
     #[test]
     fn statements_that_differ_in_literals_share_a_digest_without_literals() {
@@ -442,57 +376,44 @@ mod tests {
     }
 
     #[test]
-    fn tuning_advice_is_truncated_and_statistics_for_an_interval_omit_earlier_costs() {
-        let mut figures = Figures::default();
-        let long = "€".repeat(ADVICE_LENGTH_MAX);
-        figures.record_cost(cost(8, 5, Some(long.as_str())));
-        assert_eq!(figures.advice, "€".repeat(ADVICE_LENGTH_MAX / 3));
-        assert_eq!(figures.clone().since(&Figures::default()), figures);
-        let before = figures.clone();
-        figures.record_cost(cost(3, 1, None));
-        let recent = figures.since(&before);
-        assert_eq!((recent.further_shards, recent.rows_shipped), (2, 1));
-        assert_eq!(recent.advice, "");
-    }
-
-    #[test]
-    fn percentiles_are_at_most_a_quarter_too_high() {
-        let mut figures = Figures::default();
-        for milliseconds in 1..=100 {
-            figures.record(outcome(milliseconds));
-        }
-        for (percent, exact) in [(50, 50), (95, 95), (99, 99), (100, 100)] {
-            let found = figures.percentile(percent);
-            let exact = Duration::from_millis(exact);
-            assert!(
-                found >= exact && found <= exact * 5 / 4,
-                "{percent}: {found:?}"
-            );
-        }
-        for microseconds in [0, 1, 4, 5, 7, 8, 1_000, 123_456, 900_000_000] {
-            let elapsed = Duration::from_micros(microseconds);
-            let end = end_of(bucket(elapsed));
-            assert!(
-                elapsed < end || bucket(elapsed) == BUCKETS - 1,
-                "{elapsed:?} {end:?}"
-            );
-        }
-    }
-
-    #[test]
-    fn statements_beyond_the_digest_limit_share_one_digest() {
-        let digests = Digests::default();
+    fn a_full_table_drops_the_longest_unused_digests_and_keeps_their_totals() {
+        let (digests, options) = (Digests::default(), LexOptions::default());
         let thread = digests.join();
-        for number in 0..DIGESTS_MAX + 10 {
-            let sql = format!("SELECT column_{number} FROM t");
-            let id = thread.find("app", "shop", sql.as_bytes(), &LexOptions::default());
-            thread.record(id, outcome(1));
+        let find = |sql: &str| thread.find("app", "shop", sql.as_bytes(), &options);
+        let (busy, cached, running) = (
+            find("SELECT busy"),
+            find("SELECT 'secret'"),
+            find("SELECT slow"),
+        );
+        thread.record_holders([running].into_iter(), Duration::from_secs(1));
+        for number in 0..3 * DIGESTS_MAX {
+            let id = find(&format!("SELECT column_{number} FROM t"));
             thread.record_cost(id, cost(2, 0, Some("add a condition on t.id")));
+            assert!(thread.record(id, outcome(1)) && thread.record(busy, outcome(1)));
         }
         let found = digests.of_user(Some("app"));
-        assert_eq!(found.len(), DIGESTS_MAX + 1);
-        let others = found.iter().find(|(name, _)| name.text.is_empty()).unwrap();
-        assert_eq!(others.1.count, 10);
-        assert_eq!((others.1.shards(), others.1.advice.as_str()), (20, ""));
+        assert!(found.len() <= DIGESTS_MAX);
+        assert_eq!(digests.total().count, 6 * DIGESTS_MAX as u64);
+        let of = |text: &str| {
+            &found
+                .iter()
+                .find(|it| it.0.text == text.as_bytes())
+                .unwrap()
+                .1
+        };
+        assert_eq!(
+            of(&format!("SELECT column_{} FROM t", 3 * DIGESTS_MAX - 1)).count,
+            1
+        );
+        assert_eq!(
+            (of("SELECT slow").connections, of("").advice.as_str()),
+            (1, "")
+        );
+
+        assert!(!thread.record(cached, outcome(1)));
+        let cut_off = format!("SELECT '{}", "secret".repeat(TEXT_LENGTH_MAX));
+        thread.restore(cached, ("app", "shop"), cut_off.as_bytes(), &options);
+        assert!(thread.record(cached, outcome(1)));
+        assert_eq!(thread.name(cached).unwrap().text, b"SELECT");
     }
 }

@@ -12,6 +12,8 @@ use std::time::{Duration, Instant};
 use atomic_waker::AtomicWaker;
 use vt_proto::topology::Endpoint;
 
+use crate::error::RouterError;
+
 /// The most bytes of a running statement that are kept for display.
 const TEXT_LENGTH_MAX: usize = 1024;
 
@@ -50,8 +52,8 @@ pub struct Process {
     order: AtomicU8,
     /// Wakes the session's task.
     waker: AtomicWaker,
-    /// The time limit that ended the statement: milliseconds, and the name of its setting.
-    expired: Mutex<Option<(u64, &'static str)>>,
+    /// Why the router has interrupted the statement: the error that replaces MySQL's "query interrupted".
+    stop_reason: Mutex<Option<Box<RouterError>>>,
     /// Whether the statement was chosen as a deadlock victim, and whether the client has been told.
     deadlock: AtomicU8,
     /// The number given to the session's newest additional server connection ([`Slot`]).
@@ -80,6 +82,14 @@ impl Drop for Slot {
     fn drop(&mut self) {
         let connections = &mut self.process.lock().connections;
         connections.retain(|it| it.slot != Some(self.number));
+    }
+}
+
+pub struct ShownState<'a>(&'a Process);
+
+impl Drop for ShownState<'_> {
+    fn drop(&mut self) {
+        self.0.set_state("");
     }
 }
 
@@ -149,6 +159,11 @@ pub struct Activity {
 
 impl Activity {
     #[must_use]
+    pub fn is_idle(&self) -> bool {
+        self.command == IDLE
+    }
+
+    #[must_use]
     pub fn has_run_for(&self, time: Duration) -> bool {
         self.command != IDLE && self.since.elapsed() >= time
     }
@@ -179,7 +194,7 @@ impl Processlist {
             entered: Instant::now(),
             order: AtomicU8::new(0),
             waker: AtomicWaker::new(),
-            expired: Mutex::default(),
+            stop_reason: Mutex::default(),
             deadlock: AtomicU8::new(NO_VICTIM),
             slots: AtomicU32::new(0),
             activity: Mutex::new(Activity {
@@ -306,13 +321,34 @@ impl Process {
             && self.deadlock.swap(NO_VICTIM, Ordering::AcqRel) == REPORTED
     }
 
-    pub fn set_expired(&self, limit: Option<(u64, &'static str)>) {
-        *self.expired.lock().unwrap_or_else(PoisonError::into_inner) = limit;
+    /// Interrupts the statement, which then fails with `reason`.
+    pub fn stop(&self, reason: RouterError) {
+        *self
+            .stop_reason
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner) = Some(Box::new(reason));
+        self.kill(Kill::Query);
+    }
+
+    pub fn forget_stop_reason(&self) {
+        *self
+            .stop_reason
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner) = None;
     }
 
     #[must_use]
-    pub fn expired(&self) -> Option<(u64, &'static str)> {
-        *self.expired.lock().unwrap_or_else(PoisonError::into_inner)
+    pub fn stop_reason(&self) -> Option<RouterError> {
+        let reason = self
+            .stop_reason
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
+        reason.as_deref().cloned()
+    }
+
+    /// Has the session recheck its wait condition; see [`Self::until`].
+    pub fn wake(&self) {
+        self.waker.wake();
     }
 
     /// The pending kill, if any.
@@ -412,6 +448,13 @@ impl Process {
     /// Sets what the session is shown as waiting for. An empty string clears it.
     pub fn set_state(&self, state: &'static str) {
         self.lock().state = state;
+    }
+
+    /// Like `set_state`, until the result is dropped.
+    #[must_use]
+    pub fn show_state(&self, state: &'static str) -> ShownState<'_> {
+        self.set_state(state);
+        ShownState(self)
     }
 
     pub fn set_user(&self, user: &str) {

@@ -1,16 +1,14 @@
-//! The pool's bookkeeping, without I/O: which connections are idle, and how many may be open.
+//! The pool's idle connections, and what makes connections interchangeable.
 //!
 //! It never connects and never waits.
 
 use std::cell::{Cell, RefCell};
 use std::cmp::Ordering;
-use std::collections::VecDeque;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
 use prometheus_client::metrics::gauge::Gauge;
-use tokio::sync::oneshot;
 use tokio::time::Instant;
 use vt_proto::epoch::Epoch;
 use vt_proto::ids::UserName;
@@ -20,7 +18,7 @@ use vt_proto::user::{Rights, User, server_password};
 use vt_wire::Capabilities;
 
 use super::connection::{Connection, Credentials};
-use super::wait_estimate::WaitEstimate;
+use super::limit::Limit;
 
 /// The role that a server was chosen for. A connection to a primary belongs to one epoch only.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -125,170 +123,6 @@ pub struct PoolKey {
     pub has_schema: bool,
 }
 
-/// Counts the open connections to one server, over all keys, and queues the sessions that wait for one.
-///
-/// Waiters go first: a free connection is reserved for the head of the queue, and newcomers queue behind it. Otherwise
-/// sessions that ask again at once would always take it before the waiter wakes.
-#[derive(Debug)]
-pub struct Limit {
-    open: Cell<usize>,
-    /// How many of the open connections are idle.
-    idle: Cell<usize>,
-    maximum: usize,
-    waiters: RefCell<VecDeque<(u64, oneshot::Sender<()>)>>,
-    next_waiter: Cell<u64>,
-    /// Waiters that have been woken but have not run yet.
-    promised: Cell<usize>,
-    /// How fast the queue moves. It is reset when the queue is empty.
-    estimate: Cell<WaitEstimate>,
-    gauge: Gauge,
-}
-
-/// A position in the queue for a connection. Dropping it leaves the queue; if it had been woken but had not run yet,
-/// the next waiter is woken instead.
-#[derive(Debug)]
-pub struct Waiter {
-    limit: Rc<Limit>,
-    id: u64,
-    told: oneshot::Receiver<()>,
-    has_come: bool,
-}
-
-impl Waiter {
-    pub async fn turn(&mut self) {
-        // The sender stays in the queue until it sends, so this cannot fail.
-        let _ = (&mut self.told).await;
-        self.has_come = true;
-        self.limit.promised.update(|promised| promised - 1);
-    }
-}
-
-impl Drop for Waiter {
-    fn drop(&mut self) {
-        if self.has_come {
-            return;
-        }
-        if self.told.try_recv().is_ok() {
-            self.limit.promised.update(|promised| promised - 1);
-            self.limit.wake_one();
-        } else {
-            self.limit
-                .waiters
-                .borrow_mut()
-                .retain(|(id, _)| *id != self.id);
-        }
-    }
-}
-
-impl Limit {
-    #[must_use]
-    pub fn new(maximum: usize, gauge: Gauge) -> Rc<Self> {
-        Rc::new(Self {
-            open: Cell::new(0),
-            idle: Cell::new(0),
-            maximum,
-            waiters: RefCell::default(),
-            next_waiter: Cell::new(0),
-            promised: Cell::new(0),
-            estimate: Cell::default(),
-            gauge,
-        })
-    }
-
-    /// Reserves a slot for one more connection, if the limit allows.
-    #[must_use]
-    pub fn reserve(self: &Rc<Self>) -> Option<Slot> {
-        if self.open.get() >= self.maximum {
-            return None;
-        }
-        self.open.set(self.open.get() + 1);
-        self.gauge.inc();
-        Some(Slot {
-            limit: Rc::clone(self),
-        })
-    }
-
-    #[must_use]
-    pub fn maximum(&self) -> usize {
-        self.maximum
-    }
-
-    /// The number of connections in use, plus the number of waiters.
-    #[must_use]
-    pub fn load(&self) -> usize {
-        let in_use = self.open.get().saturating_sub(self.idle.get());
-        in_use + self.waiters.borrow().len()
-    }
-
-    /// Whether a newcomer may take a connection or slot. False if all free ones are reserved for waiters.
-    #[must_use]
-    pub fn may_pass(&self) -> bool {
-        let free = self.maximum.saturating_sub(self.open.get()) + self.idle.get();
-        free > self.promised.get()
-    }
-
-    /// The number of waiters, and the expected wait for one more.
-    #[must_use]
-    pub fn queue(&self, now: Instant) -> (usize, Option<Duration>) {
-        let waiting = self.waiters.borrow().len();
-        (waiting, self.estimate.get().expected(waiting, now))
-    }
-
-    /// Joins the queue for a connection: `in_front` if the waiter was woken before but got none.
-    pub fn wait(self: &Rc<Self>, in_front: bool) -> Waiter {
-        let (tell, told) = oneshot::channel();
-        let id = self.next_waiter.replace(self.next_waiter.get() + 1);
-        let mut waiters = self.waiters.borrow_mut();
-        if in_front {
-            waiters.push_front((id, tell));
-        } else {
-            waiters.push_back((id, tell));
-        }
-        Waiter {
-            limit: Rc::clone(self),
-            id,
-            told,
-            has_come: false,
-        }
-    }
-
-    /// Wakes the longest waiter.
-    pub fn wake_one(&self) {
-        let Some((_, tell)) = self.waiters.borrow_mut().pop_front() else {
-            self.estimate.set(WaitEstimate::default());
-            return;
-        };
-        self.estimate.update(|mut estimate| {
-            estimate.note(Instant::now());
-            estimate
-        });
-        if tell.send(()).is_ok() {
-            self.promised.update(|promised| promised + 1);
-        }
-    }
-}
-
-/// Counts one open connection against the limit, until it is dropped.
-#[derive(Debug)]
-pub struct Slot {
-    limit: Rc<Limit>,
-}
-
-impl Slot {
-    #[must_use]
-    pub fn limit(&self) -> &Rc<Limit> {
-        &self.limit
-    }
-}
-
-impl Drop for Slot {
-    fn drop(&mut self) {
-        self.limit.open.set(self.limit.open.get() - 1);
-        self.limit.gauge.dec();
-        self.limit.wake_one();
-    }
-}
-
 /// The idle connections of one key, the last used at the end.
 #[derive(Debug)]
 pub struct Bucket {
@@ -364,7 +198,7 @@ impl Bucket {
     ) -> Option<Box<Connection>> {
         let mut idle = self.idle.borrow_mut();
         let of = |owner| idle.iter().rposition(|it| it.owner == owner);
-        let is_full = self.limit.open.get() >= self.limit.maximum;
+        let is_full = self.limit.is_used_up();
         let index = of(Some(session))
             .or_else(|| of(None))
             .or(is_full.then_some(0))?;
@@ -383,9 +217,7 @@ impl Bucket {
 
     fn count_idle(&self, change: isize) {
         self.gauge.inc_by(change as i64);
-        self.limit
-            .idle
-            .update(|idle| idle.saturating_add_signed(change));
+        self.limit.count_idle(change);
     }
 
     /// Removes the connections that have been idle for longer than `limit`, for the caller to drop.
@@ -442,52 +274,5 @@ impl Bucket {
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.idle.borrow().is_empty()
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[tokio::test]
-    async fn a_queued_request_gets_a_pool_slot_before_a_new_request() {
-        let limit = Limit::new(1, Gauge::default());
-        assert!(limit.may_pass());
-        let slot = limit.reserve().unwrap();
-        assert!(!limit.may_pass());
-        let (mut first, mut second) = (limit.wait(false), limit.wait(false));
-        drop(slot);
-        assert!(!limit.may_pass(), "the place is promised");
-        first.turn().await;
-        let slot = limit.reserve().unwrap();
-        drop(first);
-        drop(slot);
-        second.turn().await;
-        assert!(limit.may_pass());
-    }
-
-    #[tokio::test]
-    async fn a_cancelled_request_passes_its_pool_slot_to_the_next_in_the_queue() {
-        let limit = Limit::new(1, Gauge::default());
-        let slot = limit.reserve().unwrap();
-        let (told, gone, mut last) = (limit.wait(false), limit.wait(false), limit.wait(false));
-        drop(slot);
-        drop(gone);
-        drop(told);
-        last.turn().await;
-        assert!(limit.may_pass());
-        assert!(limit.waiters.borrow().is_empty());
-    }
-
-    #[tokio::test]
-    async fn a_request_requeued_at_the_front_gets_a_pool_slot_first() {
-        let limit = Limit::new(1, Gauge::default());
-        let slot = limit.reserve().unwrap();
-        let later = limit.wait(false);
-        let mut again = limit.wait(true);
-        drop(slot);
-        again.turn().await;
-        assert_eq!(limit.waiters.borrow().len(), 1);
-        drop(later);
     }
 }

@@ -22,10 +22,11 @@ use vt_wire::login::{Login as PasswordLogin, LoginError, Next};
 use vt_wire::packet::{self, HEADER_LENGTH, put_packet};
 use vt_wire::response::ErrPacket;
 
-use super::bucket::{Login, Slot};
+use super::bucket::Login;
 use super::connection::{
     CONNECT_TIME_MAX, ConnectError, Connection, Credentials, Entered, OWN_PACKET_LENGTH_MAX,
 };
+use super::limit::Slot;
 use super::local_server::{LocalServer, check_account};
 use crate::net::polled::Polled;
 use crate::net::server_tls::{ServerTls, stays_on_host};
@@ -60,7 +61,12 @@ pub async fn connect(
     slot: Slot,
 ) -> Result<Box<Connection>, ConnectError> {
     // Boxed, or the futures of all callers would carry the memory for this one.
-    let opened = timeout(CONNECT_TIME_MAX, Box::pin(open(&options, access, slot))).await;
+    let opening = Box::pin(async {
+        let limit = Rc::clone(slot.limit());
+        let _turn = limit.opening.acquire().await;
+        open(&options, access, slot).await
+    });
+    let opened = timeout(CONNECT_TIME_MAX, opening).await;
     opened.unwrap_or(Err(ConnectError::TimedOut))
 }
 

@@ -15,11 +15,13 @@ use vt_wire::error_code::{self, ErrorCode};
 use vt_wire::scanner::{Answer, Event, ResponseScanner, Summary};
 use vt_wire::{Capabilities, Malformed};
 
-use super::bucket::{Login, Slot};
+use super::bucket::Login;
 use super::insert_id::InsertId;
+use super::limit::Slot;
 use super::prepared::Statements;
 use super::settings::Settings;
 use crate::net::socket::Channel;
+use crate::overload::usage::Seat;
 
 /// The timeout for connecting and logging in. A slower server is treated as unreachable.
 pub const CONNECT_TIME_MAX: Duration = Duration::from_secs(3);
@@ -99,6 +101,8 @@ pub struct Connection {
     pub slot: Slot,
     /// While it is checked out: its slot in the keyspace's share of the pool.
     pub share: Option<Slot>,
+    /// Says which work has it.
+    pub seat: Option<Rc<Seat>>,
     /// The task that is killing its statement over another connection. Nothing may be sent until that finishes, or the
     /// KILL could hit the new command.
     pub killing: Option<Interrupt>,
@@ -163,6 +167,7 @@ impl Connection {
             last_used: Instant::now(),
             slot,
             share: None,
+            seat: None,
             killing: None,
         })
     }

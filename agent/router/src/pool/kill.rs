@@ -18,6 +18,7 @@ use super::Pool;
 use super::bucket::Login;
 use super::connect::{ConnectOptions, connect};
 use super::connection::{ConnectError, Connection, Interrupt};
+use super::limit::Line;
 
 /// The most concurrent KILL connections per router thread. Further kills wait, so that many clients disconnecting at
 /// once do not open as many new connections.
@@ -121,21 +122,35 @@ impl Pool {
         }
     }
 
-    async fn kill_unbounded(&self, running: Running, tries: u32) -> Result<(), ConnectError> {
+    /// One of the few connections for KILL. Many statements are often killed together, because their server is
+    /// overloaded and slow to log in, so a connection is handed on to the next KILL that waits.
+    async fn kill_connection(&self, running: &Running) -> Result<Box<Connection>, ConnectError> {
         let slot = loop {
+            let spare = self.spare_kills.borrow_mut().pop();
+            if let Some((endpoint, mut connection)) = spare
+                && endpoint == running.endpoint
+                && connection.login == running.login
+                && !connection.channel.is_disturbed()
+            {
+                return Ok(connection);
+            }
             match self.kills.reserve() {
                 Some(slot) => break slot,
-                None => self.kills.wait(false).turn().await,
+                None => self.kills.wait(Line::Back).turn().await,
             }
         };
         let options = ConnectOptions {
-            endpoint: running.endpoint,
-            login: running.login,
+            endpoint: running.endpoint.clone(),
+            login: running.login.clone(),
             capabilities: Capabilities::NONE,
             collation: COLLATION,
             schema: None,
         };
-        let mut connection = connect(options, &self.access, slot).await?;
+        connect(options, &self.access, slot).await
+    }
+
+    async fn kill_unbounded(&self, running: Running, tries: u32) -> Result<(), ConnectError> {
+        let mut connection = self.kill_connection(&running).await?;
         let sql = format!("KILL QUERY {}", running.number);
         let mut wire = Vec::new();
         put_packet(&mut wire, 0, &encode(CommandByte::QUERY, sql.as_bytes()));
@@ -148,6 +163,11 @@ impl Pool {
             if answers.iter().any(|answer| answer.error.is_some()) {
                 break;
             }
+        }
+        if self.kills.wake_one() {
+            self.spare_kills
+                .borrow_mut()
+                .push((running.endpoint, connection));
         }
         Ok(())
     }

@@ -9,7 +9,8 @@ use vt_proto::ids::ReplicaSetName;
 use vt_proto::routing::{RoutingSnapshot, ShardRoute};
 use vt_proto::topology::{Endpoint, TabletKind};
 
-use super::bucket::{Bucket, Limit, Purpose};
+use super::bucket::{Bucket, Purpose};
+use super::limit::Limit;
 
 /// The replica set and schema of a shard. Cloning does not allocate.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -12,7 +12,7 @@ use vt_proto::ids::ReplicaSetName;
 use vt_proto::routing::RoutingSnapshot;
 use vt_proto::topology::Endpoint;
 
-use super::bucket::Limit;
+use super::limit::Limit;
 
 /// The connections that one keyspace leaves to the others: an eighth. A pool of fewer than four has none to spare.
 fn reserve(connections: usize) -> usize {
@@ -55,6 +55,11 @@ impl Shares {
         let of_server = self.limits.entry(endpoint.clone()).or_default();
         of_server.insert(keyspace.to_owned(), Rc::clone(&limit));
         Some(limit)
+    }
+
+    pub fn of_server(&self, endpoint: &Endpoint) -> Vec<Rc<Limit>> {
+        let limits = self.limits.get(endpoint).into_iter();
+        limits.flat_map(BTreeMap::values).cloned().collect()
     }
 
     fn renew(&mut self, snapshot: &Arc<RoutingSnapshot>) {

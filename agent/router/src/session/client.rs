@@ -15,6 +15,7 @@ use crate::error::RouterError;
 use crate::net::socket::Channel;
 use crate::observe::processlist::Listed;
 use crate::state::State;
+use crate::users::clients::ClientPlace;
 
 /// How long to keep discarding an oversized command before the error is sent anyway.
 const SKIP_TIME_MAX: Duration = Duration::from_secs(10);
@@ -29,6 +30,8 @@ pub(super) struct Client {
     pub trail: Option<Box<AuditTrail>>,
     /// The error that the running command was answered with, for the audit log.
     pub answered_error: Option<ErrorCode>,
+    /// `None` until it has logged in.
+    pub place: Option<ClientPlace>,
 }
 
 impl Client {

@@ -2,7 +2,6 @@
 //!
 //! Passwords are never logged. Credentials are compared in constant time, whether or not the user exists.
 
-use std::io;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -25,15 +24,18 @@ use super::client::Client;
 use crate::Shared;
 use crate::account::shows_certificate;
 use crate::backend::Worker;
-use crate::error::RouterError;
+use crate::error::{OverloadError, RouterError};
 use crate::local::databases::select_database;
 use crate::net::socket::{Channel, Socket};
 use crate::net::tls::Tls;
+use crate::net::turn::Turn;
 use crate::state::{Account, State};
 use crate::users::{NOBODY, double_hashes};
 
-/// The time limit from the first byte of a connection to the end of its handshake.
-const HANDSHAKE_TIME_MAX: Duration = Duration::from_secs(10);
+/// The time limit for a handshake. An application that opens 400 connections at once, and prepares TLS for each, needs
+/// more than MySQL's 10 s.
+const HANDSHAKE_TIME_MAX: Duration = Duration::from_secs(60);
+const FAREWELL_TIME_MAX: Duration = Duration::from_secs(1);
 /// The longest packet accepted before authentication: names, a scramble and attributes.
 const HANDSHAKE_PACKET_LENGTH_MAX: usize = 64 << 10;
 
@@ -108,12 +110,21 @@ pub(super) struct Login<'a> {
 
 pub(super) async fn in_time(login: impl Future<Output = Result<(), End>>) -> Result<(), End> {
     let done = timeout(HANDSHAKE_TIME_MAX, login).await;
-    done.unwrap_or_else(|_| Err(End::Client(io::ErrorKind::TimedOut.into())))
+    let seconds = HANDSHAKE_TIME_MAX.as_secs();
+    done.unwrap_or_else(|_| Err(End::Refused(OverloadError::SlowLogin { seconds }.into())))
 }
 
 impl Login<'_> {
-    pub(super) async fn shake_hands(&mut self) -> Result<(), End> {
-        let result = in_time(self.shake_hands_unbounded()).await;
+    pub(super) async fn shake_hands(&mut self, mut turn: Turn) -> Result<(), End> {
+        let result = turn
+            .during(Box::pin(in_time(self.shake_hands_unbounded())))
+            .await;
+        if let Err(End::Refused(error @ RouterError::Overload(OverloadError::SlowLogin { .. }))) =
+            &result
+        {
+            // A client that has not answered the greeting expects this sequence id next.
+            drop(timeout(FAREWELL_TIME_MAX, self.client.send(&error.payload(), 2)).await);
+        }
         self.audit_login(&result);
         result
     }
@@ -159,6 +170,15 @@ impl Login<'_> {
         let compression = Algorithm::agreed(response.capabilities, response.zstd_level);
         self.state.set_collation(response.collation);
         let sequence = self.authenticate(claim, sequence).await?;
+        // An application may have an administrator's rights, but it selects a database, and vtctl does not.
+        let is_operator = self.state.is_administrator() && response.database.is_empty();
+        self.client.place = self.shared.clients.enter(is_operator);
+        if self.client.place.is_none() {
+            return Err(self
+                .client
+                .refuse(RouterError::TooManyConnections, sequence)
+                .await);
+        }
         self.state.status = ServerStatus::AUTOCOMMIT;
         self.accept(&response.database, sequence).await?;
         // The OK is the last uncompressed packet.

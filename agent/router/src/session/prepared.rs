@@ -19,9 +19,10 @@ use vt_wire::prepared::{PARAMETER_COUNT_AVAILABLE, Parameters};
 use vt_wire::scanner::Answer;
 
 use self::sharded::Shaped;
+use super::limits::{sort_of, start};
 use super::memory::kept_of_text;
 use super::spans::{trace_execution, trace_preparation};
-use super::{Handled, Incoming, Session};
+use super::{Handled, Incoming, Session, Unanswered};
 use crate::analysis::is_query;
 use crate::analysis::reports::keep_reports;
 use crate::analysis::{Analysis, analyse};
@@ -35,6 +36,7 @@ use crate::local::alter::OnlineAlter;
 use crate::local::deletes::check_deletes;
 use crate::local::engine::warn_of_engine;
 use crate::observe::metrics::QueryKind;
+use crate::overload::work::Sort;
 use crate::pool::place::ServerPlace;
 use crate::state::{Database, PREPARE_TEXT_OFFSET, Prepared};
 
@@ -134,7 +136,12 @@ impl Session {
     }
 
     async fn execute_here(&mut self, incoming: &mut Incoming, id: u32, flags: u8) -> Handled {
-        self.admission().check_pace()?;
+        let sort = self
+            .state
+            .statements
+            .get(&id)
+            .map_or(Sort::Control, |it| it.sort);
+        self.admission().check_pace(sort)?;
         let sequence = incoming.reply_sequence;
         let Some(statement) = self.state.statements.get_mut(&id) else {
             return Err(RouterError::UnknownStatement(id).into());
@@ -161,8 +168,7 @@ impl Session {
         // The user's rights may have changed since the statement was prepared.
         self.admission()
             .check_rights(needs, &request.schemas, sql)?;
-        let is_ddl = request.traits.contains(Traits::IMPLICIT_COMMIT);
-        if is_ddl {
+        if request.traits.contains(Traits::IMPLICIT_COMMIT) {
             self.admission().check_workflows(&request.schemas, sql)?;
         }
         if is_read_anew {
@@ -175,14 +181,10 @@ impl Session {
         if self.state.leave_broken(request.ends_transaction, true)? {
             return self.reply(LocalReply::Done, sequence).await;
         }
-        if self.transaction.has_pending(&self.state) {
-            Box::pin(self.begin_with_pending(sql, request.traits)).await?;
-        }
-        if is_ddl && let Some(reply) = Box::pin(self.alter_online(sql)).await? {
+        pin!(start(self, (request.digest, sort), &request.schemas, sql)).await?;
+        let answered = pin!(self.before_execution(&request, sql)).await?;
+        if let Some(reply) = answered {
             return self.reply(reply, sequence).await;
-        }
-        if request.may_write && may_delete_from_several(sql, &self.state.common.lex) {
-            Box::pin(check_deletes(&mut self.executor(), sql)).await?;
         }
         let asks_router =
             self.context.diagnostics.is_some() && request.traits.intersects(Traits::ASKS_BACK);
@@ -203,6 +205,26 @@ impl Session {
         request.ends_transaction = self.state.end_here(request.ends_transaction);
         trace_execution(&self.worker, &self.state, &mut request, id, parent);
         pin!(self.carry_out(request, sequence, QueryKind::execute)).await
+    }
+
+    /// What must be done first for some statements. Returns the answer if that was all.
+    async fn before_execution(
+        &mut self,
+        request: &Request,
+        sql: &[u8],
+    ) -> Result<Option<LocalReply>, Unanswered> {
+        if self.transaction.has_pending(&self.state) {
+            Box::pin(self.begin_with_pending(sql, request.traits)).await?;
+        }
+        if request.traits.contains(Traits::IMPLICIT_COMMIT)
+            && let Some(reply) = Box::pin(self.alter_online(sql)).await?
+        {
+            return Ok(Some(reply));
+        }
+        if request.may_write && may_delete_from_several(sql, &self.state.common.lex) {
+            Box::pin(check_deletes(&mut self.executor(), sql)).await?;
+        }
+        Ok(None)
     }
 
     /// Runs an ALTER TABLE online if that applies. `None` if the statement should go to the servers unchanged.
@@ -356,6 +378,7 @@ pub(super) fn execution_of(statement: &Prepared, id: u32, flags: u8) -> Request 
 fn analysed(prepare_wire: &[u8], lex: LexOptions, analysis: Analysis) -> Prepared {
     Prepared {
         is_query: is_query(&analysis.first.kind),
+        sort: sort_of(&analysis),
         is_read_only: analysis.is_read_only,
         needs: analysis.needs,
         traits: analysis.traits,

@@ -2,6 +2,7 @@
 
 use std::pin::pin;
 
+use vt_proto::query_rule::Action;
 use vt_sql::{
     Kind, LexOptions, Traits, Unsupported, WAS_MYISAM, classify, statements, with_innodb,
 };
@@ -10,9 +11,10 @@ use vt_wire::joiner::Joiner;
 use vt_wire::packet::put_packet;
 use vt_wire::scanner::Answer;
 
+use super::limits::{rules_of, sort_of, start};
 use super::sharded::ReplyForm;
 use super::spans::trace_query;
-use super::{Handled, Incoming, Session, Unanswered};
+use super::{Handled, Incoming, Session, Unanswered, postponed};
 use crate::analysis::prepare::{Source, source};
 use crate::analysis::reports::keep_reports;
 use crate::analysis::{
@@ -33,17 +35,20 @@ use crate::local::{LocalReply, LocalStatement, engine, keyspaces};
 use crate::net::socket::give_back;
 use crate::observe::digests::DigestId;
 use crate::observe::metrics::QueryKind;
+use crate::overload::rules::is_in_force;
+use crate::overload::work::Sort;
 use crate::rights::{self, open_tables_of};
 use crate::state::{Database, Role, State};
 
 impl Session {
     pub(super) async fn query(&mut self, incoming: &mut Incoming) -> Handled {
-        self.admission().check_pace()?;
         let (sql, sequence) = (incoming.text(), incoming.reply_sequence);
-        let mut analysis = match analyse_cached(&self.worker, sql, &self.state.common.lex) {
+        let analysis = match analyse_cached(&self.worker, sql, &self.state.common.lex) {
             Ok(analysis) => analysis,
             Err(error) => return Box::pin(self.query_refused(incoming, error)).await,
         };
+        let sort = sort_of(&analysis);
+        self.admission().check_pace(sort)?;
         if self.state.common.database.is_none()
             && let Some(home) = self.rewriter().home_of(&analysis, sql)
         {
@@ -86,7 +91,19 @@ impl Session {
             let reply = Box::pin(local.answer(&mut self.executor(), &analysis, sql)).await?;
             return self.reply(reply, sequence).await;
         }
-        let digest = self.digest(sql);
+        pin!(self.run_query(incoming, analysis, sort)).await
+    }
+
+    /// Runs a query that needs a server.
+    async fn run_query(
+        &mut self,
+        incoming: &mut Incoming,
+        mut analysis: Analysis,
+        sort: Sort,
+    ) -> Handled {
+        let Some(digest) = pin!(self.admit_query(&analysis, sort, incoming)).await? else {
+            return Ok(());
+        };
         if self.transaction.has_unused_snapshot(&self.state)
             && analysis.ends_transaction.is_none()
             && let Some(catalog) = self.catalog_for(&analysis)
@@ -106,6 +123,38 @@ impl Session {
             return Err(error.into());
         }
         pin!(self.send_query(incoming, analysis, digest)).await
+    }
+
+    /// Begins the statement's work, and returns its digest. `None`: it is a BEGIN, and has been postponed.
+    async fn admit_query(
+        &mut self,
+        analysis: &Analysis,
+        sort: Sort,
+        incoming: &Incoming,
+    ) -> Result<Option<DigestId>, Unanswered> {
+        let (sql, named) = (incoming.text(), &analysis.schemas[..]);
+        if sort == Sort::Begin
+            && postponed::is_wanted(self)
+            && Box::pin(postponed::postpone(
+                self,
+                (analysis, sql),
+                incoming.reply_sequence,
+            ))
+            .await?
+        {
+            return Ok(None);
+        }
+        let executed = match analysis.first.kind {
+            Kind::Execute { name } if analysis.first.rest.is_none() => self
+                .state
+                .named_digests
+                .get(&name.name_of(sql).to_ascii_lowercase())
+                .copied(),
+            _ => None,
+        };
+        let digest = executed.unwrap_or_else(|| self.digest(sql));
+        pin!(start(self, (Some(digest), sort), named, sql)).await?;
+        Ok(Some(digest))
     }
 
     pub(super) async fn begin_with_pending(&mut self, sql: &[u8], traits: Traits) -> Handled {
@@ -186,6 +235,7 @@ impl Session {
             && !analysis.uploads
             // Split if the router must see each statement: an atomic commit, for one, needs a separate COMMIT.
             && (self.catalog_for(analysis).is_some() || self.transaction.may_be_atomic() || watches_one_of(&self.worker, state, sql)
+                || rules_of(state).iter().any(|it| (it.statement.is_some() || it.action == Action::Timeout && it.comment.is_empty()) && is_in_force(it))
                 || statements(sql, &state.common.lex).any(|it| it.kind == Kind::Xa))
     }
 

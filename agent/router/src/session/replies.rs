@@ -131,13 +131,11 @@ impl Session {
             trail.note_error(error);
         }
         let is_interrupted = error.code() == error_code::QUERY_INTERRUPTED;
-        let restated = match self.state.process.expired() {
+        let restated = match self.state.process.stop_reason() {
             _ if is_interrupted && self.state.process.report_deadlock() => {
                 Some(RouterError::Deadlock)
             }
-            Some((limit_ms, setting)) if is_interrupted => {
-                Some(RouterError::StatementTooLong { limit_ms, setting })
-            }
+            Some(reason) if is_interrupted => Some(reason),
             _ => renamed(self.context.names.as_deref(), error),
         };
         let error = restated.as_ref().unwrap_or(error);
@@ -190,6 +188,7 @@ fn class_of(error: &RouterError) -> ErrorClass {
         error::NO_PRIMARY
         | error::HOLD_FULL
         | error::POOL_EXHAUSTED
+        | error::OVERLOADED
         | error::NO_REPLICA
         | error::BACKEND_REFUSED
         | error::MEMORY_EXHAUSTED

@@ -119,6 +119,7 @@ impl ShortPath {
         let deadline = session.transaction_deadline();
         if !session.shared.is_serving.load(Ordering::Acquire)
             || session.state.process.order() == Some(Kill::Connection)
+            || session.state.work.overdue().is_some()
             || deadline.is_some_and(|it| has_passed(&mut self.alarm, it, context))
         {
             return Poll::Ready(Err(Handover::Waiting));

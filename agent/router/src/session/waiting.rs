@@ -1,6 +1,7 @@
 //! Between two commands: waits for the next one, and ends the session or its transaction if it is time.
 
 use std::io;
+use std::rc::Rc;
 use std::time::Instant;
 
 use vt_wire::packet;
@@ -21,7 +22,8 @@ impl Session {
     pub(super) async fn next_command(&mut self) -> Result<Option<Incoming>, End> {
         loop {
             let deadline = self.transaction_deadline();
-            if deadline.is_some_and(|deadline| Instant::now() >= deadline) {
+            let work = Rc::clone(&self.state.work);
+            if work.overdue().is_some() || deadline.is_some_and(|it| Instant::now() >= it) {
                 self.end_transaction();
                 return Ok(None);
             }
@@ -44,7 +46,9 @@ impl Session {
             }
             let phase = *self.shared.phase.borrow();
             let may_end = phase == Phase::Stopped
-                || (phase == Phase::Draining && !self.state.is_in_transaction());
+                || (phase == Phase::Draining
+                    && !self.state.is_in_transaction()
+                    && self.postponed.is_none());
             if may_end && self.client.channel.input().is_empty() {
                 return Err(self.client.refuse(RouterError::Draining, 0).await);
             }
@@ -53,7 +57,7 @@ impl Session {
             tokio::select! {
                 biased;
                 read = self.client.channel.fill() => self.check_read(read).await?,
-                () = process.until(|| is_killed() || *self.shared.phase.borrow() != phase) => if is_killed() {
+                () = process.until(|| is_killed() || work.overdue().is_some() || *self.shared.phase.borrow() != phase) => if is_killed() {
                     return Err(self.client.refuse(RouterError::Killed, 0).await);
                 },
                 () = until(deadline.map(Into::into)), if deadline.is_some() => {}
@@ -90,23 +94,27 @@ impl Session {
     /// Rolls back an expired transaction by resetting its connection. The client's next command gets the error.
     fn end_transaction(&mut self) {
         let limit = self.shared.transaction_time_max.unwrap_or_default();
+        let overdue = self.state.work.overdue();
+        let limit_ms = overdue.map_or(u64::try_from(limit.as_millis()).unwrap_or(u64::MAX), |it| {
+            it.1
+        });
         tracing::info!(
             user = %self.state.user,
             connection = self.state.process.id,
-            limit_ms = limit.as_millis(),
+            limit_ms,
             "rolling back a transaction that was open for too long"
         );
         self.transaction_since = None;
         let lease = self.state.lease.as_ref();
         let unsure = lease.filter(|_| self.state.may_have_ended);
-        let broken = match unsure {
-            Some(lease) => Broken::Unknown {
+        let broken = match (unsure, overdue) {
+            (Some(lease), _) => Broken::Unknown {
                 replica_set: lease.place.replica_set.to_string(),
             },
-            None => Broken::TooLong {
-                limit_ms: u64::try_from(limit.as_millis()).unwrap_or(u64::MAX),
-            },
+            (None, Some((rule, _))) => Broken::Idle { rule, limit_ms },
+            (None, None) => Broken::TooLong { limit_ms },
         };
+        self.state.work.end();
         self.transaction
             .abort(&self.worker, &mut self.state, broken);
         self.state.process.hold(self.state.kept_for(), None);

@@ -36,6 +36,7 @@ pub struct Prepared {
     pub long_data: Vec<u8>,
     /// Whether the statement is a SELECT, INSERT, REPLACE, UPDATE or DELETE.
     pub is_query: bool,
+    pub sort: crate::overload::work::Sort,
     pub is_read_only: bool,
     pub may_write: bool,
     pub needs: Needs,
@@ -65,6 +66,7 @@ impl Prepared {
             typed: 0,
             long_data: Vec::new(),
             is_query: false,
+            sort: crate::overload::work::Sort::Stoppable,
             is_read_only: false,
             needs: Needs::default(),
             traits: Traits::NONE,

@@ -7,7 +7,7 @@ use tokio::task::JoinHandle;
 
 use super::State;
 use crate::error::RouterError;
-use crate::observe::processlist::{Kill, Process};
+use crate::observe::processlist::Process;
 
 /// A statement timeout: interrupts the session when it expires, unless it is dropped first.
 #[derive(Debug)]
@@ -23,8 +23,8 @@ impl Timer {
         let interrupted = Arc::clone(process);
         let task = tokio::task::spawn_local(async move {
             tokio::time::sleep(Duration::from_millis(limit.0)).await;
-            interrupted.set_expired(Some(limit));
-            interrupted.kill(Kill::Query);
+            let (limit_ms, setting) = limit;
+            interrupted.stop(RouterError::StatementTooLong { limit_ms, setting });
         });
         let process = Arc::clone(process);
         Self { task, process }
@@ -34,7 +34,7 @@ impl Timer {
 impl Drop for Timer {
     fn drop(&mut self) {
         self.task.abort();
-        self.process.set_expired(None);
+        self.process.forget_stop_reason();
     }
 }
 
@@ -52,6 +52,7 @@ impl State {
         if let Some(timer) = &self.timer {
             timer.task.abort();
         }
+        self.work.spare_statement();
         self.process.go_on();
     }
 }

@@ -75,7 +75,7 @@ impl Transaction {
         });
         let reading = async { read(streams).await.map_err(|it| run.fail(it)) };
         let ((), read) = tokio::join!(finish(lanes.collect(), locks), reading);
-        if run.has_interrupted.get() && run.process.expired().is_none() {
+        if run.has_interrupted.get() && run.process.stop_reason().is_none() {
             run.process.go_on();
         }
         let (failure, diagnostics) = (run.failure.into_inner(), run.diagnostics.into_inner());

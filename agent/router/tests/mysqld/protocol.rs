@@ -214,12 +214,16 @@ async fn misbehaving_clients_do_not_disrupt_other_sessions() {
     for _ in 0..20 {
         assert_eq!(value(&mut good, NEW, "SELECT 42").as_deref(), Some("42"));
     }
-    let crowd: Vec<RawClient> = (0..10).map(|_| RawClient::open(port, NEW)).collect();
-    let refused = crowd
-        .into_iter()
-        .map(|mut client| client.read_packet().unwrap().1)
-        .filter(|payload| payload[0] == 0xFF);
-    assert!(refused.count() >= 2);
+    let join = |_| RawClient::begin_login(port, NEW, "caching_sha2_password");
+    let mut crowd: Vec<RawClient> = (0..10).map(join).collect();
+    let refusals = crowd.iter_mut().filter_map(|client| {
+        let mut packets = std::iter::from_fn(|| client.read_packet());
+        let (_, last) = packets.find(|(_, it)| matches!(it[0], 0 | 0xFF)).unwrap();
+        (last[0] == 0xFF).then(|| ErrPacket::parse(&last).unwrap().code)
+    });
+    let refusals = Vec::from_iter(refusals);
+    assert!(refusals.len() >= 3, "{refusals:?}");
+    assert!(refusals.iter().all(|it| *it == 1040), "{refusals:?}");
     assert_eq!(value(&mut good, NEW, "SELECT 42").as_deref(), Some("42"));
 }
 

@@ -47,6 +47,12 @@ impl RawClient {
     }
 
     pub fn login(port: u16, capabilities: Capabilities, plugin: &str) -> Self {
+        let mut client = Self::begin_login(port, capabilities, plugin);
+        client.finish_login();
+        client
+    }
+
+    pub fn begin_login(port: u16, capabilities: Capabilities, plugin: &str) -> Self {
         let mut client = Self::open(port, capabilities);
         let greeting = Greeting::parse(&client.read_packet().unwrap().1).unwrap();
         let auth_response = match plugin {
@@ -65,7 +71,6 @@ impl RawClient {
             zstd_level: 0,
         };
         client.write_packet(1, &response.encode());
-        client.finish_login();
         client
     }
 

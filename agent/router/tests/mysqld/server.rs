@@ -205,6 +205,7 @@ pub fn snapshot(
     RoutingSnapshot {
         users: Vec::new(),
         revoked: Default::default(),
+        query_rules: Default::default(),
         cluster_id: "test".to_owned(),
         version: RoutingVersion {
             revision: Revision(revision),
@@ -238,6 +239,7 @@ pub fn snapshot(
             has_keyspace_accounts: false,
             atomic_commits: Default::default(),
             lineage: 0,
+            busy: Vec::new(),
         })],
     }
 }

@@ -427,7 +427,7 @@ async fn set_transaction_applies_only_to_its_sessions_next_transaction() {
     ] {
         assert_eq!(app.query_drop(statement).await.is_err(), fails);
         // The connection is pinned, so that no other session's transaction gets this SET TRANSACTION.
-        assert_eq!(code(other.query_drop("BEGIN").await), 9006, "{statement}");
+        assert_eq!(code(other.query_drop(INSERT).await), 9006, "{statement}");
     }
     app.query_drop("BEGIN").await.unwrap();
     let refused = code(app.query_drop(INSERT).await);

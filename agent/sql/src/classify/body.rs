@@ -307,6 +307,7 @@ impl<'a> Scanner<'a> {
                 Traits::ASKS_FOR_LOCK
             }
             Keyword::RowCount => Traits::ROW_COUNT,
+            Keyword::Sleep => Traits::SLEEPS,
             Keyword::FoundRows => Traits::FOUND_ROWS,
             Keyword::ConnectionId => Traits::CONNECTION_ID,
             Keyword::User | Keyword::SessionUser | Keyword::SystemUser

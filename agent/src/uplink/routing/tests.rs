@@ -23,6 +23,7 @@ fn snapshot(revision: u64) -> RoutingSnapshot {
     RoutingSnapshot {
         users: Vec::new(),
         revoked: Arc::default(),
+        query_rules: Arc::default(),
         cluster_id: "c".into(),
         version: RoutingVersion {
             revision: Revision(revision),
@@ -40,6 +41,7 @@ fn snapshot(revision: u64) -> RoutingSnapshot {
             has_keyspace_accounts: false,
             atomic_commits: Default::default(),
             lineage: 0,
+            busy: Vec::new(),
         })],
     }
 }
@@ -222,6 +224,7 @@ async fn a_failed_write_of_the_snapshot_is_retried() {
         newest: None,
         due: None,
         turn: Arc::default(),
+        retired: CancellationToken::new(),
     };
     saver.take(Arc::new(snapshot(1)));
     saver.save().await;
@@ -240,6 +243,7 @@ async fn snapshots_are_saved_periodically_and_health_changes_less_often() {
         newest: None,
         due: None,
         turn: Arc::default(),
+        retired: CancellationToken::new(),
     };
     let start = Instant::now();
     saver.take(Arc::new(snapshot(1)));

@@ -14,6 +14,7 @@ use vt_proto::{
     gtid::GtidSet,
     ids::TabletAlias,
     report::{DiskState, MysqldState, Report, WriteCause, WriteFailure},
+    wire::ServerLoad,
 };
 
 use super::{
@@ -260,6 +261,10 @@ fn for_its_load(
     let (failure, hanging_ms) = hanging(health)?;
     let is_load = failure.cause == WriteCause::Unknown && !health.report.has_bad_disk();
     if !is_load || hanging_ms <= SATURATED_HEARD_MS || failure.since_ms <= SATURATED_MS {
+        return None;
+    }
+    // The clients' own statements keep the processors busy, and would follow to the next primary.
+    if health.report.load == ServerLoad::Overloaded {
         return None;
     }
     let mut recent = situation.recent_events(SATURATED_PAUSE_MS);

@@ -230,8 +230,11 @@ pub fn drop_user(
     let key = RecordKey::User(name.clone());
     let message = format!("user {name} was dropped, and its sessions end");
     let event = event(now, EventKind::UserDropped, &key, message);
-    let change = Change::delete(record.revision, key);
-    Ok(command(request_id, vec![change], event))
+    let mut changes = vec![Change::delete(record.revision, key)];
+    changes.extend(super::query_rules::deletions(state, |it| {
+        it.user.as_ref() == Some(name)
+    }));
+    Ok(command(request_id, changes, event))
 }
 
 #[cfg(test)]

@@ -55,6 +55,8 @@ pub const TIED_TABLES: u32 = REVOCATIONS;
 pub const WAYS_BACK: u32 = REVOCATIONS;
 /// The log format that introduced the vindex `text_xxhash`. Adopted with the first vschema that has it.
 pub const TEXT_VINDEX: u32 = REVOCATIONS;
+/// The log format that introduced query rules. Adopted with the first one.
+pub const QUERY_RULES: u32 = REVOCATIONS;
 /// The newest log format that coordinators adopt automatically. Their records list no higher one until it is in use.
 pub const UNASKED: u32 = REFUSALS;
 /// The newest format that this member understands.

@@ -13,6 +13,7 @@ use vt_proto::{
     follow::{Follow, WayBack},
     ids::{CellName, KeyspaceName, ReplicaSetName, StoreName, TabletAlias, UserName},
     keyrange::KeyRange,
+    query_rule::QueryRule,
     revocation::{Revocation, RevokedId},
     topology::{
         Cell, Coordinator, Drain, Hold, Keyspace, ReplicaSet, SchemaChange, Shard, Tablet,
@@ -30,6 +31,7 @@ mod drain;
 mod follow;
 mod hold;
 mod keyspace;
+mod query_rule;
 mod replica_set;
 mod revocation;
 mod schema_change;
@@ -64,6 +66,7 @@ macro_rules! kinds {
             Workflow(id: u64), workflows, "workflow";
             Revocation(id: RevokedId), revocations, "revocation";
             WayBack(set: ReplicaSetName), ways_back, "way-back";
+            QueryRule(id: u64), query_rules, "query-rule";
         }
     };
 }

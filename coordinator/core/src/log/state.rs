@@ -9,6 +9,7 @@ use vt_proto::{
     follow::{Follow, WayBack},
     ids::{KeyspaceName, ReplicaSetName},
     keyrange::KeyRange,
+    query_rule::QueryRule,
     revocation::Revocation,
     topology::{
         Cell, Coordinator, Drain, Hold, Keyspace, ReplicaSet, SchemaChange, Shard, Tablet,

@@ -5,6 +5,7 @@
 
 mod arrivals;
 mod sequences;
+mod urgency;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -14,18 +15,20 @@ use std::{
 use vt_proto::{
     epoch::Revision,
     ids::{KeyspaceName, ReplicaSetName, UserName},
+    query_rule::QueryRule,
     report::MysqldState,
     routing::{
         KeyspaceRoute, ReplicaRoute, ReplicaSetRoute, RoutingDelta, RoutingSnapshot, RoutingUpdate,
         RoutingVersion, ServingState, ShardRoute,
     },
     topology::{Phase, ReplicaSet, Tablet},
-    wire::AtomicCommits,
+    wire::{AtomicCommits, BusyTablet, ServerLoad},
 };
 
+use self::urgency::{Urgency, urgency};
 use crate::{
     event::Now,
-    health::{ARRIVAL_MS, Health, lag_step},
+    health::{ARRIVAL_MS, Health},
     log::{records::RecordKey, set_members::SetMembers, state::State, vschema},
     workflow,
 };
@@ -67,6 +70,7 @@ pub fn snapshot(sources: Sources<'_>) -> RoutingSnapshot {
             .map(|user| Arc::new(user.value.clone()))
             .collect(),
         revoked: revoked(state),
+        query_rules: query_rules(state),
     }
 }
 
@@ -74,6 +78,17 @@ pub fn snapshot(sources: Sources<'_>) -> RoutingSnapshot {
 fn revoked(state: &State) -> Arc<[String]> {
     let certificates = state.revocations.values().filter(|it| !it.value.is_link());
     certificates.map(|it| it.value.id.to_string()).collect()
+}
+
+fn query_rules(state: &State) -> Arc<[QueryRule]> {
+    let rules = state.query_rules.values();
+    rules.map(|it| it.value.clone()).collect()
+}
+
+/// Adds the lists that are always sent whole, if they have changed.
+fn find_lists(state: &State, last: &RoutingSnapshot, delta: &mut RoutingDelta) {
+    delta.revoked = Some(revoked(state)).filter(|it| *it != last.revoked);
+    delta.query_rules = Some(query_rules(state)).filter(|it| *it != last.query_rules);
 }
 
 fn keyspace(state: &State, name: &KeyspaceName) -> KeyspaceRoute {
@@ -142,7 +157,23 @@ fn replica_set(
             .unwrap_or_else(|| before.is_none_or(|it| it.has_keyspace_accounts)),
         lineage: lineage(sources.state, record),
         atomic_commits: atomic_commits(sources, None, record),
+        busy: busy(sources, record),
     }
+}
+
+fn busy(sources: Sources<'_>, record: &ReplicaSet) -> Vec<BusyTablet> {
+    let busy = |alias| {
+        let load = sources.health.service(alias)?.load;
+        (load != ServerLoad::Normal).then(|| BusyTablet {
+            alias: alias.to_string(),
+            load: load.into(),
+        })
+    };
+    sources
+        .members
+        .of_set(&record.name)
+        .filter_map(busy)
+        .collect()
 }
 
 /// The set's support for atomic commits. Once `Ready`, it stays so during failures, unless an outdated agent reports.
@@ -236,48 +267,6 @@ fn replica(
     }
 }
 
-/// How soon a change in routing must be published.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum Urgency {
-    /// Nothing has changed, or a replica's lag has changed only within the same lag bucket.
-    None,
-    /// A replica became usable, or its lag moved to another lag bucket.
-    Soon,
-    Now,
-}
-
-fn urgency(old: Option<&ReplicaSetRoute>, new: Option<&ReplicaSetRoute>) -> Urgency {
-    let (old, new) = match (old, new) {
-        (None, None) => return Urgency::None,
-        (Some(old), Some(new)) => (old, new),
-        _ => return Urgency::Now,
-    };
-    let same = old.epoch == new.epoch
-        && old.state == new.state
-        && old.primary == new.primary
-        && old.candidate == new.candidate
-        && old.knows_users == new.knows_users
-        && old.has_keyspace_accounts == new.has_keyspace_accounts
-        && old.lineage == new.lineage
-        && old.atomic_commits == new.atomic_commits
-        && old.replicas.len() == new.replicas.len();
-    if !same {
-        return Urgency::Now;
-    }
-    let pairs = old.replicas.iter().zip(&new.replicas);
-    let each = pairs.map(|(old, new)| {
-        let same = old.alias == new.alias && old.kind == new.kind && old.mysql == new.mysql;
-        if !same || (old.healthy && !new.healthy) {
-            Urgency::Now
-        } else if old.healthy != new.healthy || lag_step(old.lag_ms) != lag_step(new.lag_ms) {
-            Urgency::Soon
-        } else {
-            Urgency::None
-        }
-    });
-    each.max().unwrap_or(Urgency::None)
-}
-
 /// Decides when routing updates are published, and gives them their versions.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Publisher {
@@ -296,7 +285,7 @@ pub struct Publisher {
     /// Tables whose vschema has changed: other keyspaces may use them as sequences.
     tables: BTreeSet<String>,
     users: BTreeSet<UserName>,
-    has_new_revocations: bool,
+    has_new_lists: bool,
     published_ms: u64,
 }
 
@@ -356,7 +345,7 @@ impl Publisher {
                 self.tables.insert(table.clone());
             }
             RecordKey::User(user) => drop(self.users.insert(user.clone())),
-            RecordKey::Revocation(_) => self.has_new_revocations = true,
+            RecordKey::Revocation(_) | RecordKey::QueryRule(_) => self.has_new_lists = true,
             RecordKey::Cell(_)
             | RecordKey::ReplicaSet(_)
             | RecordKey::Tablet(_)
@@ -391,15 +380,15 @@ impl Publisher {
         let none_due = self.waiting.is_empty() || !may_go;
         let none_changed =
             self.sets.is_empty() && self.keyspaces.is_empty() && self.users.is_empty();
-        if none_changed && none_due && !self.has_new_revocations {
+        if none_changed && none_due && !self.has_new_lists {
             return None;
         }
         let last = self.last.clone().unwrap_or_default();
         let mut delta = RoutingDelta::default();
         self.find_keyspaces(sources, &last, &mut delta);
         self.find_users(sources, &last, &mut delta);
-        if std::mem::take(&mut self.has_new_revocations) {
-            delta.revoked = Some(revoked(sources.state)).filter(|it| *it != last.revoked);
+        if std::mem::take(&mut self.has_new_lists) {
+            find_lists(sources.state, &last, &mut delta);
         }
         for name in std::mem::take(&mut self.sets) {
             let urgency = self.find_set(sources, &last, &name, Urgency::Now, &mut delta);
@@ -527,7 +516,7 @@ impl Publisher {
         self.users
             .extend(last.users.iter().map(|user| user.name.clone()));
         self.find_users(sources, &last, &mut delta);
-        delta.revoked = Some(revoked(state)).filter(|it| *it != last.revoked);
+        find_lists(state, &last, &mut delta);
         let known = last.replica_sets.iter().map(|route| (&route.name, ()));
         let names: BTreeMap<_, _> = state
             .replica_sets

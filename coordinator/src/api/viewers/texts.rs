@@ -27,15 +27,18 @@ pub fn finding(finding: &Finding) -> Finding {
         BackupOld | CertificateSoon | ClockOff | CoordinatorMissing | DiskFailing | DiskFull
         | DiskSoonFull | Dns | Drained | FilesShort | Held | HostSetting | MemoryShort
         | MysqldSetting | NotBackedUp | OneLossStopsWrites | ProgramReplaced | RowsDiffer
-        | SharedAccount | SwitchUnverified | TableCacheShort | TablesNotCopied | TabletSilent
-        | TransactionsLost | VersionMixed | WorkflowStopped => (sentence.clone(), next_step),
+        | ServerFull | SharedAccount | SwitchUnverified | TableCacheShort | TablesNotCopied
+        | TabletSilent | TransactionsLost | VersionMixed | WorkflowStopped => {
+            (sentence.clone(), next_step)
+        }
         AccountRefused | BackupTrouble | Blocked | IdsDoubled | KeyUnenforced | MysqldDown
-        | NoPrimary | ReplicationStopped | RestoreGap | RowsHidden | WritesWait => {
+        | NoPrimary | QueryRule | ReplicationStopped | RestoreGap | RowsHidden | WritesWait => {
             (up_to(sentence, ": "), next_step)
         }
         // The advice of these two findings is hidden, because it names the user who holds a lock.
         Lag => (sentence.clone(), ASK_AN_OPERATOR),
         LockWait => (up_to(sentence, "; "), ASK_AN_OPERATOR),
+        QueryOverload => (up_to(sentence, "; "), next_step),
         #[allow(
             unreachable_patterns,
             reason = "a new finding is hidden until it is listed above"

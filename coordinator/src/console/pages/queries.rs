@@ -2,16 +2,16 @@
 
 use std::cmp::Reverse;
 
-use maud::html;
+use maud::{Markup, html};
 use vt_proto::{
     inspection::ORDERS,
-    text::{microseconds_text, rate_text},
+    text::{duration_text, microseconds_text, rate_text},
     wire::StatementKind,
 };
 
 use super::{fleet::load_graphs, sessions::left_out};
 use crate::console::{
-    parts::{encoded, statement, table},
+    parts::{button, encoded, statement, table},
     view::{Page, View},
 };
 
@@ -25,11 +25,10 @@ pub fn page(view: &View<'_>) -> Page {
         .into_iter()
         .find(|(name, _)| *name == view.field("by"));
     let (by, figure) = order.unwrap_or(ORDERS[0]);
-    let is_shown =
-        |it: &&StatementKind| view.shows(|| format!("{} {} {}", it.text, it.database, it.user));
-    let mut kinds = Vec::from_iter(all.iter().filter(is_shown));
+    let words = |it: &StatementKind| format!("{} {} {} {}", it.text, it.database, it.user, it.id);
+    let mut kinds = Vec::from_iter(all.iter().filter(|it| view.shows(|| words(it))));
     kinds.sort_by_key(|it| Reverse(figure(it)));
-    let all_us = all.iter().map(|it| it.total_us).sum();
+    let all_us = all.iter().map(StatementKind::cost_us).sum();
     let choice = |label: &str, by_now: &str, since_now: &str| {
         let address = format!(
             "/queries?by={by_now}&since={}&q={}",
@@ -59,6 +58,7 @@ pub fn page(view: &View<'_>) -> Page {
         },
         body: html! {
             (left_out(view))
+            (rules(view))
             (load_graphs(view))
             p.choices { span.q { "Count" } (choice("the last minute or two", by, "")) (choice("since each router started", by, "start")) }
             p.choices { span.q { "Sort by" } @for (name, _) in ORDERS { (choice(name, name, since)) } }
@@ -70,6 +70,7 @@ pub fn page(view: &View<'_>) -> Page {
                 td.long {
                     (statement(it.shown()))
                     @if it.asked_several_shards() && !it.advice.is_empty() { div.q { "Advice: " (it.advice) } }
+                    @if !it.id.is_empty() { (actions(view, it)) }
                 }
                 td.nw { (it.user) @if !it.database.is_empty() { span.q { " in " (it.database) } } }
                 td { (rate_text(it.per_s)) }
@@ -84,5 +85,40 @@ pub fn page(view: &View<'_>) -> Page {
                 }
             }))
         },
+    }
+}
+
+fn actions(view: &View<'_>, kind: &StatementKind) -> Markup {
+    let age_ms = view
+        .sight
+        .status
+        .now
+        .unix_ms
+        .saturating_sub(kind.first_seen_unix_ms);
+    html! {
+        div {
+            span.q { (kind.id) ", first seen " (duration_text(age_ms)) " ago, holds " (kind.connections) " connections " }
+            (button(view, "block", &kind.id, "Block"))
+            (button(view, "limit", &kind.id, "Limit"))
+        }
+    }
+}
+
+/// Only for operators, because rules may name users.
+fn rules(view: &View<'_>) -> Markup {
+    let now_ms = view.sight.status.now.unix_ms;
+    let all = view.state().query_rules.values().map(|it| &it.value);
+    let rules = Vec::from_iter(all.filter(|it| view.may_act() && !it.has_expired(now_ms)));
+    html! {
+        @if !rules.is_empty() {
+            (table("Rules", "Rule|Applies to|Action|Ends|Reason|Remove", rules, |it| html! {
+                td { (it.id) }
+                td.long { (it.conditions()) }
+                td.nw { (it.effect()) }
+                td.nw { @if it.until_unix_ms == 0 { "never" } @else { "in " (duration_text(it.until_unix_ms - now_ms)) } }
+                td.long { (it.reason) }
+                td { (button(view, "unblock", it.id.to_string(), "Remove")) }
+            }))
+        }
     }
 }

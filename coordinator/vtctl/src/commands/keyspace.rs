@@ -6,9 +6,12 @@ use std::{
 };
 
 use clap::Subcommand;
-use vt_proto::wire::{CreateKeyspaceRequest, ListKeyspacesRequest};
+use vt_proto::{
+    query_rule::{Action, QueryRule},
+    wire::{CreateKeyspaceRequest, ListKeyspacesRequest},
+};
 
-use super::Written;
+use super::{Written, queries::rules};
 use crate::{
     client::{AdminClient, Client, WorkflowsClient, request_id},
     failure::{Failure, Kind},
@@ -21,6 +24,7 @@ use crate::{
         keyspace::{Keyspace, summary},
         replica_set::ReplicaSet,
     },
+    when,
 };
 
 mod delete;
@@ -70,17 +74,23 @@ Examples:
     /// `vtctl workflow switch`. A sharded keyspace gets other sharding keys, lookups or another number of shards this way.
     Shard(shard::Arguments),
     /// Change a setting of a keyspace
-    #[command(group(clap::ArgGroup::new("setting").required(true)))]
+    #[command(group(clap::ArgGroup::new("setting").required(true).multiple(true)))]
     Set {
         #[command(flatten)]
         keyspace: KeyspaceArgument,
         /// How an ALTER TABLE runs that a client sends to a router
-        #[arg(long, group = "setting", value_parser = ["online", "direct"])]
+        #[arg(long, group = "setting", value_parser = ["online", "direct"], conflicts_with_all = ["transaction_mode", "statement_timeout", "idle_transaction_timeout"])]
         ddl_strategy: Option<String>,
         /// How a transaction commits that has written to several replica sets: twopc is atomic, multi commits one after
         /// the other, and default is twopc where all of them run MySQL 8.4 or newer
-        #[arg(long, group = "setting", value_parser = ["twopc", "multi", "default"])]
+        #[arg(long, group = "setting", value_parser = ["twopc", "multi", "default"], conflicts_with_all = ["statement_timeout", "idle_transaction_timeout"])]
         transaction_mode: Option<String>,
+        /// Stop statements after this time, as in 30s, except DDL and commits. 0 removes the timeout
+        #[arg(long, group = "setting", value_name = "TIME", value_parser = when::timeout)]
+        statement_timeout: Option<u64>,
+        /// Roll back a transaction whose client sends nothing for this time. 0 removes the timeout
+        #[arg(long, group = "setting", value_name = "TIME", value_parser = when::timeout)]
+        idle_transaction_timeout: Option<u64>,
     },
     /// Remove a keyspace from the topology; its tables are dropped only with --purge
     Delete(delete::Arguments),
@@ -109,12 +119,25 @@ pub async fn run(command: Command, global: &Global) -> anyhow::Result<()> {
             keyspace,
             ddl_strategy,
             transaction_mode,
-        } => match (ddl_strategy, transaction_mode.unwrap_or_default()) {
+            statement_timeout,
+            idle_transaction_timeout,
+        } => match (ddl_strategy, transaction_mode) {
             (Some(strategy), _) => {
                 set_ddl_strategy(&mut client, global, keyspace.name()?, &strategy).await
             }
-            (None, mode) => {
+            (None, Some(mode)) => {
                 set_transaction_mode(&mut client, global, keyspace.name()?, &mode).await
+            }
+            (None, None) => {
+                let conditions = QueryRule {
+                    keyspace: Some(keyspace.name()?.parse()?),
+                    ..QueryRule::new(Action::Timeout, 0)
+                };
+                let timeouts = [
+                    (Action::Timeout, statement_timeout),
+                    (Action::IdleTransactionTimeout, idle_transaction_timeout),
+                ];
+                rules::set(global, (conditions, &timeouts), 0).await
             }
         },
         Command::Import(arguments) => import::run(arguments, &mut client, global).await,

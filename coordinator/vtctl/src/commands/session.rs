@@ -9,7 +9,7 @@ use crate::{
     global::Global,
     login::{self, CONNECT_TIMEOUT, LoginArguments, connect},
     output,
-    routers::{ANSWER_TIMEOUT, Missing, RoutersArguments, ask_all},
+    routers::{ANSWER_TIMEOUT, Missing, RoutersArguments, ask_all, ask_previous},
     views::session::{self, Session},
 };
 
@@ -55,7 +55,7 @@ pub struct List {
 
 #[derive(Debug, clap::Args)]
 pub struct KillArguments {
-    /// The session's router, as host:port
+    /// The session's router, as host:port; for a session of NAME/previous, any router
     router: String,
     /// The session's id, as `vtctl session list` shows it
     id: u32,
@@ -98,6 +98,8 @@ async fn run_list(list: &List, global: &Global) -> anyhow::Result<()> {
             sessions.push(Session::read(&router, row)?);
         }
     }
+    let previous = ask_previous(&list.routers, global).await.sessions;
+    sessions.extend(previous.into_iter().map(Session::from));
     let is_wanted = |session: &Session| {
         list.of.as_ref().is_none_or(|user| session.user == *user)
             && (!list.holding || session.kept_for.is_some())

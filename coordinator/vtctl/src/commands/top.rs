@@ -13,9 +13,12 @@ use tokio::{
     sync::mpsc,
     time::sleep,
 };
-use vt_proto::wire::{ActivityView, GetActivityRequest, KillSessionRequest};
+use vt_proto::{
+    query_rule::QueryRule,
+    wire::{ActivityView, GetActivityRequest, KillSessionRequest},
+};
 
-use super::status;
+use super::{queries::rules, status};
 use crate::{
     client::{Client, OnCallClient},
     failure::Failure,
@@ -35,7 +38,7 @@ pub async fn run(global: &Global) -> anyhow::Result<()> {
     let mut client = global.client()?;
     let cluster = look(&mut client).await?;
     if global.output == Format::Table && io::stdout().is_terminal() && io::stdin().is_terminal() {
-        return live(cluster, client, global).await;
+        return Box::pin(live(cluster, client, global)).await;
     }
     output::print(global.output, &cluster.json(), |_| {
         cluster.lines(&Choices::default(), PLAIN_SIZE).join("\n")
@@ -59,6 +62,10 @@ async fn kill(global: &Global, request: KillSessionRequest) -> anyhow::Result<()
     let mut client = global.client()?;
     client.call(request, OnCallClient::kill_session).await?;
     Ok(())
+}
+
+async fn set_rule(global: &Global, rule: QueryRule) -> anyhow::Result<()> {
+    Ok(rules::put(&mut global.client()?, vec![rule], rules::USUAL_DURATION_MS).await?)
 }
 
 async fn live(
@@ -91,6 +98,10 @@ async fn live(
                 Some(KeyAction::Kill(request)) => {
                     let outcome = kill(global, request).await;
                     choices.news = outcome.map_or_else(|it| it.to_string(), |()| "kill request sent for the session".to_owned());
+                }
+                Some(KeyAction::SetRule(rule)) => {
+                    let outcome = set_rule(global, rule).await;
+                    choices.news = outcome.map_or_else(|it| it.to_string(), |()| "the rule is set; see `vtctl queries rules`".to_owned());
                 }
                 None => {}
             },

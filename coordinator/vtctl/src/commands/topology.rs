@@ -225,6 +225,7 @@ fn key_text(key: Option<Key>) -> String {
         Some(Key::Workflow(id)) => format!("workflow/{id}"),
         Some(Key::WayBack(set)) => format!("way-back/{set}"),
         Some(Key::Revocation(id)) => format!("revocation/{id}"),
+        Some(Key::QueryRule(id)) => format!("query-rule/{id}"),
         Some(Key::Follow(set)) => format!("follow/{set}"),
         Some(Key::User(name)) => format!("user/{name}"),
         Some(Key::Store(name)) => format!("store/{name}"),

@@ -6,6 +6,7 @@ use clap::Subcommand;
 use vt_proto::{
     certificate::Certificate,
     ids::NameError,
+    query_rule::{Action, QueryRule},
     user::{GrantScope, Rights},
     wire::{
         ChangeUserRequest, CreateUserRequest, DropUserRequest, Grant, ListUsersRequest,
@@ -13,7 +14,7 @@ use vt_proto::{
     },
 };
 
-use super::Written;
+use super::{Written, queries::rules};
 use crate::{
     client::{AdminClient, Client, request_id},
     failure::{Failure, Kind},
@@ -113,6 +114,10 @@ pub enum Command {
         /// The maximum number of statements per second per router; 0: no per-user limit
         #[arg(long, value_name = "NUMBER", group = "limits")]
         max_statements_per_second: Option<u32>,
+        /// Delay the user's writes and transactions while a replica lags or the primary is overloaded
+        #[arg(long, group = "limits", num_args = 0..=1, require_equals = true, default_missing_value = "true",
+              value_name = "true|false", conflicts_with_all = ["max_connections", "max_statements_per_second"])]
+        background: Option<bool>,
     },
     /// Set the client certificate that a user must present as well as the password
     Certificate {
@@ -216,6 +221,11 @@ pub async fn run(command: Command, global: &Global) -> anyhow::Result<()> {
             let answer = client.call(request, AdminClient::drop_user).await?;
             tell(global, &answer, &format!("dropped user {name}"))
         }
+        Command::Limit {
+            name,
+            background: Some(is_on),
+            ..
+        } => set_background(global, &name, is_on).await,
         other => change(&mut client, global, other).await,
     }
 }
@@ -305,6 +315,7 @@ async fn change(client: &mut Client, global: &Global, command: Command) -> anyho
             name,
             max_connections,
             max_statements_per_second,
+            ..
         } => {
             request.connections_max = max_connections;
             request.statements_per_second_max = max_statements_per_second;
@@ -328,6 +339,19 @@ async fn change(client: &mut Client, global: &Global, command: Command) -> anyho
     let told = format!("user {} {told}", request.name);
     let answer = client.call(request, AdminClient::change_user).await?;
     tell(global, &answer, &told)
+}
+
+async fn set_background(global: &Global, name: &str, is_on: bool) -> anyhow::Result<()> {
+    let conditions = QueryRule {
+        user: Some(name.parse()?),
+        ..QueryRule::new(Action::Background, 1)
+    };
+    rules::set(
+        global,
+        (conditions, &[(Action::Background, Some(is_on.into()))]),
+        0,
+    )
+    .await
 }
 
 /// Describes a user's new limits, for the command's output.

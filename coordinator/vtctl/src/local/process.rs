@@ -132,8 +132,13 @@ fn boot_id() -> String {
     text.trim().to_owned()
 }
 
-/// Starts a program with `--config FILE`, detached from this terminal; its output goes to the log.
-pub fn start(program: &Path, config: &Path, log: &Path) -> anyhow::Result<ProcessId> {
+/// Starts a program with its arguments and `--config FILE`, detached from this terminal; its output goes to the log.
+pub fn start(
+    program: &Path,
+    arguments: &[&str],
+    config: &Path,
+    log: &Path,
+) -> anyhow::Result<ProcessId> {
     let open = fs::OpenOptions::new().create(true).append(true).open(log);
     let output = open.with_context(|| format!("cannot open {}", log.display()))?;
     let errors = output
@@ -143,6 +148,7 @@ pub fn start(program: &Path, config: &Path, log: &Path) -> anyhow::Result<Proces
     let child = Command::new(myself)
         .arg(DETACH_COMMAND)
         .arg(program)
+        .args(arguments)
         .arg("--config")
         .arg(config)
         .stdin(Stdio::null())

@@ -9,6 +9,7 @@ use vt_proto::{
     gtid::GtidSet,
     ids::{CellName, KeyspaceName, ReplicaSetName, TabletAlias},
     keyrange::{KeyRange, check_cover},
+    query_rule::QueryRule,
     revocation::RevokedId,
 };
 
@@ -62,6 +63,14 @@ pub fn check(topology: &Topology) -> Vec<Mistake> {
     }
     for (position, revocation) in topology.revocations.iter().enumerate() {
         checker.parse::<RevokedId>(&format!("revocations[{position}].id"), &revocation.id);
+    }
+    for (position, rule) in topology.query_rules.iter().enumerate() {
+        if let Err(error) = QueryRule::try_from(rule.clone()) {
+            checker.add(
+                &format!("query_rules[{position}].{}", error.field),
+                error.reason,
+            );
+        }
     }
     checker.addresses();
     checker.mistakes.sort();

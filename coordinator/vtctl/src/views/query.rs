@@ -12,12 +12,14 @@ use crate::output::{or_dash, table};
 
 /// The maximum number of characters of a statement in a table. The JSON output has the full text.
 const TEXT_CHARS_MAX: usize = 100;
+/// How much of a statement's text a router keeps.
+const SHOWN_BYTES_MAX: usize = 1_024;
 
 /// Statistics of one normalized statement. Times are in microseconds. Percentiles can be up to 25 % too high, and are
 /// the maximum over all routers.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Query {
-    /// The statement without literals. Empty for the total of all statements that did not fit in a router's statistics.
+    /// The statement without literals. Empty for the total of those that a router has dropped from its statistics.
     pub query: String,
     pub database: String,
     pub user: String,
@@ -36,6 +38,14 @@ pub struct Query {
     pub rows_shipped: u64,
     /// A hint on how to avoid querying all shards.
     pub advice: Option<String>,
+    /// The id by which rules name the statement. Routers of earlier releases have none.
+    pub id: Option<String>,
+    /// For how long connections were held for it and for the transactions that began with it, also by those that run.
+    pub held_us: u64,
+    /// The connections that they hold now.
+    pub connections: u64,
+    /// When one of the running routers first saw it.
+    pub first_seen_unix_ms: Option<u64>,
 }
 
 /// Parses a row of `SHOW VITRAIL QUERIES`.
@@ -71,18 +81,55 @@ impl TryFrom<Row> for Query {
             shards: number("Shards").unwrap_or(count),
             rows_shipped: number("Rows_shipped").unwrap_or(0),
             advice: text("Advice").ok().filter(|it| !it.is_empty()),
+            id: text("Id").ok().filter(|it| !it.is_empty()),
+            held_us: number("Held_us").unwrap_or(0),
+            connections: number("Connections").unwrap_or(0),
+            first_seen_unix_ms: number("First_seen_unix_ms").ok(),
         })
+    }
+}
+
+/// The coordinators know less than a router: the 99th percentile stands for the 95th and for the longest time, and the
+/// rows include those that were changed.
+impl From<vt_proto::wire::StatementKind> for Query {
+    fn from(it: vt_proto::wire::StatementKind) -> Self {
+        Self {
+            query: it.text,
+            database: it.database,
+            user: it.user,
+            count: it.count,
+            errors: it.errors,
+            rows: it.rows,
+            affected_rows: 0,
+            total_us: it.total_us,
+            average_us: it.total_us / it.count.max(1),
+            p95_us: it.p99_us,
+            p99_us: it.p99_us,
+            longest_us: it.p99_us,
+            shards: it.count + it.further_shards,
+            rows_shipped: it.rows_shipped,
+            advice: super::unless_empty(it.advice),
+            id: super::unless_empty(it.id),
+            held_us: it.held_us,
+            connections: it.connections,
+            first_seen_unix_ms: Some(it.first_seen_unix_ms),
+        }
     }
 }
 
 /// Merges the statistics of several routers that have the same statement, database and user.
 pub fn merge(queries: Vec<Query>) -> Vec<Query> {
-    let mut sums: BTreeMap<(String, String, String), Query> = BTreeMap::new();
+    let mut sums: BTreeMap<_, Query> = BTreeMap::new();
     for query in queries {
         let key = (
             query.query.clone(),
             query.database.clone(),
             query.user.clone(),
+            // Long statements can differ after the part that is shown.
+            query
+                .id
+                .clone()
+                .filter(|_| query.query.len() >= SHOWN_BYTES_MAX),
         );
         match sums.get_mut(&key) {
             Some(sum) => sum.add(&query),
@@ -105,6 +152,12 @@ impl Query {
         self.longest_us = self.longest_us.max(other.longest_us);
         self.shards += other.shards;
         self.rows_shipped += other.rows_shipped;
+        self.held_us += other.held_us;
+        self.connections += other.connections;
+        self.first_seen_unix_ms = self.first_seen_unix_ms.min(other.first_seen_unix_ms);
+        if self.id.is_none() {
+            self.id.clone_from(&other.id);
+        }
         if self.advice.is_none() {
             self.advice.clone_from(&other.advice);
         }
@@ -124,11 +177,14 @@ pub fn summary(queries: &[Query]) -> String {
             time(query.total_us),
             time(query.average_us),
             time(query.p99_us),
+            query.connections.to_string(),
+            or_dash(query.id.as_deref()),
         ]
     };
     let all = table(
         [
             "QUERY", "DATABASE", "USER", "COUNT", "ERRORS", "ROWS", "TOTAL", "AVERAGE", "P99",
+            "NOW", "ID",
         ],
         queries.iter().map(row),
     );
@@ -187,6 +243,10 @@ mod tests {
             shards: count,
             rows_shipped: 0,
             advice: None,
+            id: None,
+            held_us: 0,
+            connections: 0,
+            first_seen_unix_ms: None,
         }
     }
 

@@ -3,8 +3,9 @@
 use anyhow::Context as _;
 use mysql_async::{Row, prelude::FromValue};
 use serde::Serialize;
+use vt_proto::wire::BusySession;
 
-use super::query::time;
+use super::{query::time, unless_empty};
 use crate::output::table;
 
 /// The maximum number of characters of a statement in the text table. The JSON output is not shortened.
@@ -58,6 +59,25 @@ impl Session {
             connected_s: number("Connected_s")?,
             text: text("Info")?,
         })
+    }
+}
+
+impl From<BusySession> for Session {
+    fn from(it: BusySession) -> Self {
+        Self {
+            router: it.router,
+            id: it.id,
+            user: it.user,
+            client: it.client,
+            database: unless_empty(it.database),
+            command: it.command,
+            time_ms: it.time_ms,
+            state: unless_empty(it.state),
+            transaction_ms: it.transaction_ms,
+            kept_for: unless_empty(it.kept_for),
+            connected_s: it.connected_s,
+            text: unless_empty(it.text),
+        }
     }
 }
 

@@ -5,6 +5,7 @@ use std::cmp::Reverse;
 use serde_json::{Value, json};
 use vt_proto::{
     inspection::ORDERS,
+    query_rule::{Action, QueryRule},
     text::{microseconds_text, rate_text},
     wire::{ActivityView, BusySession, KillSessionRequest, StatementKind},
 };
@@ -12,7 +13,7 @@ use vt_proto::{
 use super::status::Status;
 use crate::output::{duration_text, or_dash};
 
-const HELP: &str = "q quit   s sort   / filter   k kill a session";
+const HELP: &str = "q quit   s sort   / filter   k kill a session   b block   l limit";
 const ESCAPE: char = '\x1b';
 /// Ctrl-C and Ctrl-D, which a terminal in raw mode delivers as ordinary characters.
 const ENDS: [char; 2] = ['\x03', '\x04'];
@@ -32,6 +33,9 @@ enum Question {
     /// Prompts for the number of the session to kill. Holds the digits typed so far.
     Which(String),
     Sure(Box<BusySession>),
+    /// Prompts for the number of the statement to block or limit.
+    WhichStatement(Action, String),
+    SureOfRule(Box<QueryRule>, String),
 }
 
 /// The user's choices in `vtctl top`: sort order, filter and current prompt.
@@ -48,12 +52,13 @@ pub struct Choices {
 pub enum KeyAction {
     Quit,
     Kill(KillSessionRequest),
+    SetRule(QueryRule),
 }
 
 impl Choices {
-    /// Whether refreshing is paused. Rows must keep their numbers while the user selects a session.
+    /// Whether refreshing is paused. Rows must keep their numbers while the user selects one.
     pub fn is_paused(&self) -> bool {
-        matches!(self.question, Question::Which(_) | Question::Sure(_))
+        !matches!(self.question, Question::None | Question::Filter)
     }
 
     pub fn press(&mut self, key: char, activity: &ActivityView) -> Option<KeyAction> {
@@ -71,6 +76,8 @@ impl Choices {
             }
             (Question::None, '/') => Question::Filter,
             (Question::None, 'k') => Question::Which(String::new()),
+            (Question::None, 'b') => Question::WhichStatement(Action::Block, String::new()),
+            (Question::None, 'l') => Question::WhichStatement(Action::Concurrency, String::new()),
             (Question::None | Question::Filter, ESCAPE) => {
                 self.filter.clear();
                 Question::None
@@ -101,9 +108,39 @@ impl Choices {
                     statement_only: false,
                 }));
             }
-            (Question::Sure(_), _) => Question::None,
+            (Question::WhichStatement(action, typed), '\r' | '\n') => {
+                self.rule_question(action, &typed, activity)
+            }
+            (Question::WhichStatement(action, mut typed), _) => {
+                edit(&mut typed);
+                Question::WhichStatement(action, typed)
+            }
+            (Question::SureOfRule(rule, _), 'y') => return Some(KeyAction::SetRule(*rule)),
+            (Question::Sure(_) | Question::SureOfRule(..), _) => Question::None,
         };
         None
+    }
+
+    fn rule_question(&mut self, action: Action, typed: &str, activity: &ActivityView) -> Question {
+        let index = typed.parse::<usize>().ok().and_then(|it| it.checked_sub(1));
+        let kind = index.and_then(|it| self.statements(activity).get(it).copied());
+        let Some((id, kind)) = kind.and_then(|it| Some((it.id.parse().ok()?, it))) else {
+            self.news = format!("no statement with an ID has the number {typed}");
+            return Question::None;
+        };
+        let rule = QueryRule {
+            statement: Some(id),
+            ..QueryRule::new(action, 1)
+        };
+        Question::SureOfRule(Box::new(rule), kind.text.clone())
+    }
+
+    fn statements<'a>(&self, activity: &'a ActivityView) -> Vec<&'a StatementKind> {
+        let is_shown =
+            |it: &&StatementKind| self.shows(&[&it.text, &it.user, &it.database, &it.id]);
+        let mut kinds = Vec::from_iter(activity.statements.iter().filter(is_shown));
+        kinds.sort_by_key(|it| Reverse(ORDERS[self.order].1(it)));
+        kinds
     }
 
     fn shows(&self, words: &[&String]) -> bool {
@@ -125,6 +162,13 @@ impl Choices {
             Question::None => format!("{HELP}   Esc clear filter '{}'", self.filter),
             Question::Filter => format!("filter: {}", self.filter),
             Question::Which(typed) => format!("number (#) of the session to kill: {typed}"),
+            Question::WhichStatement(Action::Block, typed) => {
+                format!("number (#) of the statement to block: {typed}")
+            }
+            Question::WhichStatement(_, typed) => {
+                format!("number (#) of the statement to limit: {typed}")
+            }
+            Question::SureOfRule(rule, text) => format!("{} for 1 h? y/n  {text}", rule.effect()),
             Question::Sure(it) => format!(
                 "kill the session of {} from {} and roll back its transaction? y/n",
                 it.user, it.client
@@ -246,15 +290,12 @@ impl ClusterActivity {
     }
 
     fn statements(&self, choices: &Choices, room: usize) -> Vec<String> {
-        let (all, (by, figure)) = (&self.activity.statements, ORDERS[choices.order]);
-        let all_us = all.iter().map(|it| it.total_us).sum();
-        let mut kinds = Vec::from_iter(
-            all.iter()
-                .filter(|it| choices.shows(&[&it.text, &it.user, &it.database])),
-        );
-        kinds.sort_by_key(|it| Reverse(figure(it)));
-        let cells = |it: &StatementKind| {
+        let (all, (by, _)) = (&self.activity.statements, ORDERS[choices.order]);
+        let all_us = all.iter().map(StatementKind::cost_us).sum();
+        let kinds = choices.statements(&self.activity);
+        let cells = |(number, it): (usize, &StatementKind)| {
             [
+                number.to_string(),
                 format!("{} %", it.share(all_us)),
                 rate_text(it.per_s),
                 microseconds_text(it.p99_us),
@@ -265,18 +306,20 @@ impl ClusterActivity {
         };
         let title = format!("STATEMENT (last minute, by {by})");
         if !kinds.iter().any(|it| it.asked_several_shards()) {
-            let header = ["TIME", "PER S", "P99", "ERRORS", "ROWS", &title];
-            return columns(header, kinds.into_iter().map(cells), room);
+            let header = ["#", "TIME", "PER S", "P99", "ERRORS", "ROWS", &title];
+            return columns(header, (1..).zip(kinds).map(cells), room);
         }
-        let with_shards = |it: &StatementKind| {
-            let [share, per_s, p99, errors, rows, text] = cells(it);
+        let with_shards = |(number, it): (usize, &StatementKind)| {
+            let [number, share, per_s, p99, errors, rows, text] = cells((number, it));
             let (shards, shipped) = (rate_text(it.average_shards()), it.rows_shipped.to_string());
-            [share, per_s, p99, errors, rows, shards, shipped, text]
+            [
+                number, share, per_s, p99, errors, rows, shards, shipped, text,
+            ]
         };
         let header = [
-            "TIME", "PER S", "P99", "ERRORS", "ROWS", "SHARDS", "SHIPPED", &title,
+            "#", "TIME", "PER S", "P99", "ERRORS", "ROWS", "SHARDS", "SHIPPED", &title,
         ];
-        columns(header, kinds.into_iter().map(with_shards), room)
+        columns(header, (1..).zip(kinds).map(with_shards), room)
     }
 
     pub fn json(&self) -> Value {
@@ -292,6 +335,7 @@ impl ClusterActivity {
                 "query": it.text, "database": it.database, "user": it.user, "count": it.count, "errors": it.errors,
                 "rows": it.rows, "total_us": it.total_us, "p99_us": it.p99_us, "per_s": it.per_s,
                 "shards": it.shards(), "rows_shipped": it.rows_shipped, "advice": (!it.advice.is_empty()).then_some(&it.advice),
+                "id": it.id, "held_us": it.held_us, "connections": it.connections, "first_seen_unix_ms": it.first_seen_unix_ms,
             })
         };
         let session = |it: &BusySession| {
@@ -322,6 +366,7 @@ mod tests {
             text: format!("SELECT c{number} {}", "\x1b[2J é".repeat(40)),
             total_us: 100 - number,
             count: number,
+            id: format!("{number:016x}"),
             ..StatementKind::default()
         };
         let session = |id: u32| BusySession {
@@ -386,6 +431,24 @@ mod tests {
                 text.contains(shown) && !text.contains(hidden),
                 "{keys:?}\n{text}"
             );
+        }
+    }
+
+    #[test]
+    fn the_numbered_statement_is_blocked_or_limited_only_after_confirmation() {
+        let rule = |action, id: &str| {
+            vec![KeyAction::SetRule(QueryRule {
+                statement: id.parse().ok(),
+                ..QueryRule::new(action, 1)
+            })]
+        };
+        for (keys, actions) in [
+            ("b2\ry", rule(Action::Block, "0000000000000001")),
+            ("sl1\ry", rule(Action::Concurrency, "000000000000003b")),
+            ("b2\rn", vec![]),
+            ("b99\ry", vec![]),
+        ] {
+            assert_eq!(typed(keys).1, actions, "{keys:?}");
         }
     }
 

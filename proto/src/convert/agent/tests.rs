@@ -112,6 +112,7 @@ fn full_report() -> Report {
         knows_users: true,
         not_copied: vec!["a.b (CSV)".to_owned()],
         starved: true,
+        load: wire::ServerLoad::Busy,
         ..report_with_lock_queue()
     }
 }

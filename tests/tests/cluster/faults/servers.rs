@@ -5,7 +5,7 @@ use std::fs;
 use anyhow::{Context as _, ensure};
 use mysql_async::prelude::Queryable as _;
 use nix::sys::signal::Signal;
-use tokio::time::sleep;
+use tokio::{task::JoinSet, time::sleep};
 use vt_tests::{
     cluster::local::{kill_now, signal},
     testbed::shell::run_with,
@@ -65,6 +65,29 @@ pub async fn lag(stage: &mut Stage) -> Done {
         "{moved:?}"
     );
     stage.is_told().await
+}
+
+/// More slow queries than the router's pool has connections, and a rule that does not stop them.
+pub async fn flood_of_slow_queries(stage: &mut Stage) -> Done {
+    let mut clients = JoinSet::new();
+    for _ in 0..200 {
+        let mut client = stage.client(&stage.primary()).await?;
+        clients.spawn(async move {
+            loop {
+                // Those that wait too long get an error.
+                drop(
+                    client
+                        .query_drop("DO SLEEP(1) + (SELECT COUNT(*) FROM t)")
+                        .await,
+                );
+                sleep(ASK_AGAIN).await;
+            }
+        });
+    }
+    stage.vtctl("queries block ffffffffffffffff").await?;
+    let told = stage.is_told().await;
+    stage.vtctl("queries unblock ffffffffffffffff").await?;
+    told
 }
 
 /// Drops the packets of a replica's connection to the primary, and of all new ones.

@@ -16,7 +16,9 @@ use crate::catalog::CachedPlan;
 use crate::definitions::may_delete_from_several;
 use crate::local::LocalStatement;
 use crate::observe::digests::DigestId;
+use crate::overload::work::Sort;
 use crate::session::Session;
+use crate::session::limits::sort_of;
 use crate::state::{Database, State};
 use crate::users::Needs;
 
@@ -51,6 +53,7 @@ pub(super) struct Known {
     /// It names no keyspace: the session's own is left out.
     pub analysis: Analysis,
     pub digest: DigestId,
+    pub sort: Sort,
     pub is_sharded: bool,
     /// In a sharded keyspace: the plan that the statement had last.
     pub plan: RefCell<Option<CachedPlan>>,
@@ -154,6 +157,7 @@ fn examine(session: &Session, sql: &[u8]) -> Option<Known> {
     Some(Known {
         is_sharded: session.catalog_for(&analysis).is_some(),
         digest: session.digest(sql),
+        sort: sort_of(&analysis),
         analysis,
         plan: RefCell::default(),
         prepared: RefCell::default(),

@@ -18,9 +18,11 @@ use crate::catalog::CachedPlan;
 use crate::execute::has_limits;
 use crate::net::socket::lend_buffer;
 use crate::observe::metrics::QueryKind;
+use crate::overload::work::Sort;
+use crate::session::limits::{Starting, rules_of};
 use crate::session::prepared::execution_of;
 use crate::session::spans::{trace_execution, trace_query};
-use crate::session::{Incoming, Session};
+use crate::session::{Incoming, Session, postponed};
 
 /// The longest text of a prepared statement that is looked up, as for a skeleton.
 const TEXT_LENGTH_MAX: usize = 4_096;
@@ -30,6 +32,7 @@ struct Recognised {
     /// It has packets only if they differ from the client's.
     request: Request,
     kind: QueryKind,
+    sort: Sort,
     may_replan: bool,
     /// The length of what precedes a query's SQL in the payload.
     text_start: usize,
@@ -57,11 +60,30 @@ impl ShortPath {
         let Recognised {
             mut request,
             kind,
+            sort,
             may_replan,
             text_start,
         } = recognise(cache, session, length, now)?;
+        let starting = Starting {
+            digest: request.digest?,
+            sort,
+            named: &[],
+            sql: &[],
+        };
+        if sort == Sort::Begin && postponed::is_wanted(session)
+            || !rules_of(&session.state).is_empty()
+                && meets_a_rule(
+                    session,
+                    starting,
+                    &request,
+                    HEADER_LENGTH + text_start..length,
+                )
+        {
+            return None;
+        }
         // This comes last, because it counts the statement.
-        session.admission().check_pace().ok()?;
+        session.admission().check_pace(sort).ok()?;
+        starting.begin(&session.state);
         let mut incoming = Incoming::new(session.client.channel.take(length), 1);
         incoming.text_start = text_start as u32;
         session.begin_command(&incoming);
@@ -92,6 +114,27 @@ impl ShortPath {
     }
 }
 
+/// `text` is the place of a query's SQL in the client's input.
+#[cold]
+fn meets_a_rule(
+    session: &Session,
+    statement: Starting<'_>,
+    request: &Request,
+    text: std::ops::Range<usize>,
+) -> bool {
+    let prepared = request
+        .execution()
+        .and_then(|id| session.state.statements.get(&id));
+    let sql = match prepared {
+        Some(prepared) => prepared
+            .over_shards
+            .as_deref()
+            .unwrap_or(prepared.raw_text()),
+        None => &session.client.channel.input()[text],
+    };
+    Starting { sql, ..statement }.meets_a_rule(&session.state)
+}
+
 /// Whether nothing in the session or the cluster calls for the full path, whatever the statement is.
 #[inline]
 fn is_plain(session: &Session) -> bool {
@@ -100,6 +143,7 @@ fn is_plain(session: &Session) -> bool {
         && !session.client.channel.numbers_packets()
         && !session.switches.has_news(&session.worker, state)
         && state.broken.is_none()
+        && session.postponed.is_none()
         && !has_limits(state, Traits::NONE)
         && !state.pins.has_table_locks
         && state.pins.cursors.is_empty()
@@ -162,6 +206,7 @@ fn query(
     Some(Recognised {
         request,
         kind: known.analysis.kind(),
+        sort: known.sort,
         may_replan,
         text_start: head.len(),
     })
@@ -286,6 +331,7 @@ fn execution(
     Some(Recognised {
         request,
         kind: QueryKind::execute,
+        sort: known.sort,
         may_replan,
         text_start: 1,
     })

@@ -52,6 +52,7 @@ fn topology_record_keys_are_displayed_as_kind_and_name() {
             "revocation/0f0f0f0f0f0f0f0f0f0f0f0f0f0f0f0f",
         ),
         (RecordKey::WayBack("a".parse().unwrap()), "way-back/a"),
+        (RecordKey::QueryRule(5), "query-rule/5"),
     ];
     assert_eq!(cases.len(), RecordKind::ALL.len(), "every kind");
     for ((key, shown), kind) in cases.into_iter().zip(RecordKind::ALL) {

@@ -7,7 +7,7 @@ use std::{
 
 use tokio::{
     io::{AsyncReadExt as _, AsyncWriteExt as _},
-    net::TcpStream,
+    net::{TcpStream, UnixStream},
 };
 
 use super::{
@@ -18,9 +18,9 @@ use crate::{
     failure::{Failure, Kind},
     global::Global,
     local::{
-        cluster::{HOST, Member},
+        cluster::{Cluster, HOST, Member},
         lock,
-        process::ProcessId,
+        process::{self, ProcessId},
     },
     output,
     progress::Progress,
@@ -46,7 +46,9 @@ pub async fn run(global: &Global) -> anyhow::Result<()> {
         let Some(mark) = ProcessId::load_alive(&cluster.pid_file(&member))? else {
             continue;
         };
-        if mark.end(DAEMON_TIMEOUT).await? {
+        if is_handing_over(&cluster, &member, &mark).await {
+            take_over(&cluster, &member, &programs).await?;
+        } else if mark.end(DAEMON_TIMEOUT).await? {
             output::note(&format!("{} had to be killed", member.name));
         }
         start(&cluster, &programs)?;
@@ -55,6 +57,34 @@ pub async fn run(global: &Global) -> anyhow::Result<()> {
     }
     progress.finish("all coordinators and agents are restarted; no mysqld was stopped");
     Ok(())
+}
+
+/// Whether this process is an agent that listens for a successor. Those of earlier releases do not.
+async fn is_handing_over(cluster: &Cluster, member: &Member, mark: &ProcessId) -> bool {
+    let called = UnixStream::connect(cluster.member_data_dir(member).join("agent.sock")).await;
+    called
+        .and_then(|it| it.peer_cred())
+        .is_ok_and(|it| it.pid() == Some(mark.pid))
+}
+
+/// Starts a new agent beside the old one, which keeps its clients and then ends by itself.
+async fn take_over(cluster: &Cluster, member: &Member, programs: &Programs) -> anyhow::Result<()> {
+    let (config, log) = (cluster.config_file(member), cluster.log_file(member));
+    let new = process::start(&programs.agent, &["run", "--take-over"], &config, &log)?;
+    let deadline = Instant::now() + 2 * DAEMON_TIMEOUT;
+    while new.alive() && Instant::now() < deadline {
+        if is_handing_over(cluster, member, &new).await {
+            return new.save(&cluster.pid_file(member));
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+    new.end(DAEMON_TIMEOUT).await?;
+    let message = format!(
+        "the new {} has not started:\n{}",
+        member.name,
+        process::log_tail(&log)
+    );
+    Err(Failure::new(Kind::Failed, message).into())
 }
 
 /// Waits until a daemon's readiness endpoint reports that it is ready.

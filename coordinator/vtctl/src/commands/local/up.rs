@@ -42,7 +42,7 @@ const BIN_DIR_ENV: &str = "VT_BIN_DIR";
 /// The paths of the two daemons.
 pub struct Programs {
     coordinator: PathBuf,
-    agent: PathBuf,
+    pub agent: PathBuf,
 }
 
 impl Programs {
@@ -119,6 +119,7 @@ pub fn start(cluster: &Cluster, programs: &Programs) -> anyhow::Result<()> {
         };
         let mark = process::start(
             program,
+            &[],
             &cluster.config_file(&member),
             &cluster.log_file(&member),
         )?;

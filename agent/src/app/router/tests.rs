@@ -15,13 +15,3 @@ async fn a_taken_port_is_refused_and_one_that_becomes_free_is_not() {
     refuse_taken(taken).await.unwrap();
     closing.await.unwrap();
 }
-
-#[test]
-fn a_second_agent_in_one_directory_is_refused() {
-    let directory = tempfile::tempdir().unwrap();
-    let first = take_lock(directory.path()).unwrap();
-    let error = take_lock(directory.path()).unwrap_err().to_string();
-    assert!(error.contains("another agent is using"), "{error}");
-    drop(first);
-    take_lock(directory.path()).unwrap();
-}

@@ -1,0 +1,68 @@
+//! The errors of atomic commits across replica sets, and of XA.
+
+use vt_wire::error_code::{self, ErrorCode};
+
+use super::{LOCK_WAIT_TIMEOUT, OUTCOME_UNKNOWN, TRANSACTION_LOST};
+
+/// MySQL's XAER_INVAL.
+const INVALID_XID: ErrorCode = 1398;
+const UNKNOWN_XID: ErrorCode = 1397;
+
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum CommitError {
+    #[error(
+        "vitrail: the transaction was rolled back on all replica sets, because a step of its atomic commit failed: {0}"
+    )]
+    RolledBack(String),
+    #[error(
+        "vitrail: outcome unknown: the primary of {0} did not confirm the COMMIT; the transaction takes effect on all replica sets or on none; check which before you retry"
+    )]
+    Unknown(String),
+    #[error(
+        "vitrail: outcome unknown: the transaction is committed on {0}, but took too long to prove that of its other parts; they are committed unless somebody rolled them back by hand; check the data, and do not retry"
+    )]
+    Unproven(String),
+    #[error(
+        "vitrail: the transaction was rolled back, because transaction_mode is 'twopc' and {0} and {1} cannot commit it atomically; all their tablets need MySQL 8.4 or newer and a current vt-agent, and the session must not hold LOCK TABLES; or SET transaction_mode = 'multi'"
+    )]
+    Unsupported(String, String),
+    #[error(
+        "vitrail: this statement may commit a transaction that has written to several replica sets; send COMMIT or ROLLBACK as a statement of its own first"
+    )]
+    NotAlone,
+    #[error(
+        "vitrail: no consistent snapshot was opened, because an atomic commit at {0} did not finish in time; retry, and see: vtctl xa list {0}"
+    )]
+    SnapshotBlocked(String),
+    #[error(
+        "vitrail: the XA format id 5657682 is reserved for Vitrail's atomic commits; use another"
+    )]
+    ReservedFormat,
+    #[error("vitrail: cannot read this XID; write it as 'gtrid', 'bqual' and an integer format id")]
+    UnreadableXid,
+    /// The same error as MySQL returns for an unknown XID.
+    #[error("XAER_NOTA: Unknown XID")]
+    UnknownXid,
+    #[error(
+        "vitrail: XA COMMIT and XA ROLLBACK cannot be in one query with LOAD DATA LOCAL; send them separately"
+    )]
+    XaBesideUpload,
+    #[error("vitrail: the schema vitrail is internal, and no user can access it")]
+    InternalSchema,
+}
+
+impl CommitError {
+    pub(super) fn code(&self) -> ErrorCode {
+        match self {
+            Self::RolledBack(_) => TRANSACTION_LOST,
+            Self::Unknown(_) | Self::Unproven(_) => OUTCOME_UNKNOWN,
+            Self::Unsupported(..) | Self::NotAlone | Self::XaBesideUpload => {
+                error_code::NOT_SUPPORTED_YET
+            }
+            Self::SnapshotBlocked(_) => LOCK_WAIT_TIMEOUT,
+            Self::ReservedFormat | Self::UnreadableXid => INVALID_XID,
+            Self::UnknownXid => UNKNOWN_XID,
+            Self::InternalSchema => error_code::TABLE_ACCESS_DENIED,
+        }
+    }
+}

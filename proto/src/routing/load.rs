@@ -1,0 +1,107 @@
+//! What a routing snapshot says about the load of servers.
+
+use super::{KeyspaceRoute, ReplicaSetRoute, RoutingSnapshot, ServingState};
+use crate::{
+    topology::{Endpoint, TabletKind},
+    wire::ServerLoad,
+};
+
+/// Batch jobs wait from this lag on. It is one of the steps at which routers hear of a change.
+const THROTTLE_LAG_MS: u64 = 500;
+
+impl ReplicaSetRoute {
+    pub fn load_of(&self, server: &Endpoint) -> ServerLoad {
+        let primary = self.primary.iter().map(|(alias, mysql)| (alias, mysql));
+        let mut tablets = primary.chain(self.replicas.iter().map(|it| (&it.alias, &it.mysql)));
+        let tablet = tablets.find(|(_, mysql)| *mysql == server);
+        let busy =
+            tablet.and_then(|(alias, _)| self.busy.iter().find(|it| it.alias == alias.to_string()));
+        busy.map_or(ServerLoad::Normal, |it| it.load())
+    }
+
+    fn reason_to_throttle(&self) -> Option<String> {
+        let name = &self.name;
+        let serving = self
+            .primary
+            .as_ref()
+            .filter(|_| self.state == ServingState::Serving);
+        let Some((_, primary)) = serving else {
+            return Some(format!("the primary of {name} is changing"));
+        };
+        if self.load_of(primary) != ServerLoad::Normal {
+            return Some(format!("the primary of {name} is overloaded"));
+        }
+        // A replica that does not replicate gains nothing from waiting, and one of the kind rdonly acknowledges nothing.
+        let mut replicas = self.replicas.iter();
+        let behind = replicas.find(|it| {
+            it.healthy && it.kind == TabletKind::Replica && it.lag_ms >= Some(THROTTLE_LAG_MS)
+        })?;
+        Some(format!("the replica {} of {name} lags", behind.alias))
+    }
+}
+
+impl RoutingSnapshot {
+    /// Why a batch job should not write to this keyspace now. `None` if it may.
+    pub fn reason_to_throttle(&self, keyspace: &KeyspaceRoute) -> Option<String> {
+        let mut shards = keyspace.shards.iter();
+        shards.find_map(|it| self.replica_set(&it.replica_set)?.reason_to_throttle())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{epoch::Epoch, routing::ReplicaRoute, wire::BusyTablet};
+
+    #[test]
+    fn batch_jobs_wait_for_a_lagging_replica_and_an_overloaded_primary() {
+        let server = |port| Endpoint {
+            host: "db".to_owned(),
+            port,
+        };
+        let set = |kind, lag_ms, busy: &str| ReplicaSetRoute {
+            name: "main".parse().unwrap(),
+            epoch: Epoch(1),
+            state: ServingState::Serving,
+            primary: Some(("a-1".parse().unwrap(), server(1))),
+            replicas: vec![ReplicaRoute {
+                alias: "a-2".parse().unwrap(),
+                kind,
+                mysql: server(2),
+                healthy: true,
+                lag_ms,
+            }],
+            candidate: None,
+            knows_users: true,
+            has_keyspace_accounts: true,
+            lineage: 0,
+            atomic_commits: Default::default(),
+            busy: vec![BusyTablet {
+                alias: busy.to_owned(),
+                load: ServerLoad::Overloaded.into(),
+            }],
+        };
+        for (kind, lag_ms, busy, reason) in [
+            (TabletKind::Replica, Some(499), "a-2", None),
+            (TabletKind::Replica, None, "a-2", None),
+            (TabletKind::Rdonly, Some(9_000), "a-2", None),
+            (
+                TabletKind::Replica,
+                Some(500),
+                "a-2",
+                Some("the replica a-2 of main lags"),
+            ),
+            (
+                TabletKind::Replica,
+                Some(0),
+                "a-1",
+                Some("the primary of main is overloaded"),
+            ),
+        ] {
+            assert_eq!(
+                set(kind, lag_ms, busy).reason_to_throttle().as_deref(),
+                reason
+            );
+        }
+    }
+}
