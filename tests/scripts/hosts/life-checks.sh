@@ -61,14 +61,19 @@ life_loses_a_host() {
 }
 
 # The same programs with one more section, so that their checksums differ.
-life_upgrades_vitrail() {
-  local program before
+build_next_packages() {
+  local program
   mkdir -p "$dir/next-programs"
   for program in vt-agent vt-coordinator vtctl; do
     objcopy --add-section .next="$dir/key.pub" "$binaries/$program" "$dir/next-programs/$program"
   done
   VT_BIN_DIR=$dir/next-programs VT_GZIP_LEVEL=1 VT_PACKAGE_VERSION=$version+1 "$scripts/build-packages" "$dir/next" >/dev/null
   edit_inventory "s|^vitrail_packages=.*|vitrail_packages=$dir/next|"
+}
+
+life_upgrades_vitrail() {
+  local before
+  build_next_packages
   before="$(server_pids) $(failovers)"
   succeeds upgrade
   same "it has saved the topology" 1 "$(find "$dir/inventory/topology-backups" -type f | wc -l)"
@@ -164,7 +169,7 @@ life_is_monitored() {
   rm -rf "$dir/monitoring"
   mkdir "$dir/monitoring"
   on_host h8 tar -C /etc/prometheus/vitrail -cf - . | tar -C "$dir/monitoring" -xf -
-  same "h8 has the dashboards" 4 "$(find "$dir/monitoring/dashboards" -name '*.json' | wc -l)"
+  same "h8 has the dashboards" 5 "$(find "$dir/monitoring/dashboards" -name '*.json' | wc -l)"
   { echo 'global: {scrape_interval: 2s}' && sed "s|/etc/prometheus/vitrail|$dir/monitoring|g" "$dir/monitoring/scrape.yml"; } >"$dir/monitoring/all.yml"
   nsenter --net="/run/netns/$lan" -- timeout 300 prometheus --config.file="$dir/monitoring/all.yml" --storage.tsdb.path="$dir/monitoring/data" \
     --web.listen-address=127.0.0.1:9090 2>"$dir/monitoring/log" 8>&- 3>&- &

@@ -12,7 +12,7 @@
   ansible.builtin.copy:
     content: >-
       {{ lookup('ansible.builtin.file', playbook_dir ~ '/../systemd/' ~ item ~ '.service', rstrip=false)
-         | replace('ExecStart=/usr/bin/', 'ExecStart=/usr/local/bin/') }}
+         | replace('=/usr/bin/vt-', '=/usr/local/bin/vt-') }}
     dest: "/etc/systemd/system/{{ item }}.service"
     mode: "0644"
   loop: >-

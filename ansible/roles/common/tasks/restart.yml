@@ -5,10 +5,16 @@
     part: "{{ program }}"
   when: vitrail_has_gate and (program == 'coordinator' or vitrail_is_tablet)
 
-- name: "Restart the {{ program }}"
-  when: program == 'agent' or vitrail_coordinator_user == vitrail_coordinator_next_user
+- name: Restart the agent
+  when: program == 'agent'
+  ansible.builtin.import_role:
+    name: agent
+    tasks_from: restart
+
+- name: Restart the coordinator
+  when: program == 'coordinator' and vitrail_coordinator_user == vitrail_coordinator_next_user
   ansible.builtin.systemd:
-    name: "vt-{{ program }}"
+    name: vt-coordinator
     state: restarted
     # systemd may not have read a unit that an interrupted run wrote.
     daemon_reload: true

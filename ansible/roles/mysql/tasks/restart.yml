@@ -32,10 +32,9 @@
 
     - name: Restart the agent
       when: vitrail_restart_agent
-      ansible.builtin.systemd:
-        name: vt-agent
-        state: restarted
-        daemon_reload: true
+      ansible.builtin.import_role:
+        name: agent
+        tasks_from: restart
 
     - name: Restart the guard and mysqld
       ansible.builtin.systemd:
