@@ -13,6 +13,7 @@ const FILES: &[&str] = &[
     "workflows.proto",
     "certificates.proto",
     "overload.proto",
+    "cells.proto",
     "records.proto",
     "agent.proto",
     "routing.proto",
@@ -28,11 +29,10 @@ const FILES: &[&str] = &[
 
 /// Protobuf messages that vtctl prints as JSON unconverted, so their fields and field order are a public interface. The
 /// test in `coordinator/vtctl/tests/json` checks both.
-const PRINTED: &str = "ClusterView ConnectedCertificate CoordinatorView Count Evidence Finding \
+const PRINTED: &str = "CellView ClusterView ConnectedCertificate CoordinatorView Count Evidence Finding \
     ListCertificatesResponse LostTransactions TableDifference TaskProblem TendStoreResponse";
 /// Protobuf messages that vtctl both prints unconverted and parses from files.
-const PRINTED_AND_READ: &str =
-    "FinishedEpoch Hold QueryRule RestoreFacts Revocation RoutingRule RoutingRules Store";
+const PRINTED_AND_READ: &str = "CellPolicy FinishedEpoch Hold PreferredCell QueryRule RestoreFacts Revocation RoutingRule RoutingRules Store";
 const NULL_IF_EMPTY: &str = r#"serialize_with = "null_if_empty""#;
 const SERDE_FIELDS: &[(&str, &str)] = &[
     ("Finding.replica_set", NULL_IF_EMPTY),

@@ -264,6 +264,7 @@ async fn start(
         reports: handle.map(|it| it.reports.clone()),
         coordinator: shared.connected.subscribe(),
         routing: Box::new(move || shown.as_ref().map(Topology::load)),
+        cell: config.router_cell().cloned(),
     };
     tasks.spawn(http::serve(incoming, pages, cancel.clone()));
     Ok(Some(Agent {

@@ -160,6 +160,12 @@ pub struct Config {
 }
 
 impl Config {
+    /// The cell that is set for the router, or else that of the tablet.
+    pub fn router_cell(&self) -> Option<&vt_proto::ids::CellName> {
+        let own = self.tablet.as_ref().map(|(it, _)| it.alias.cell());
+        self.router.as_ref()?.cell.as_ref().or(own)
+    }
+
     /// The file with the CAs that verify the servers of other hosts. None: any certificate is accepted.
     pub fn server_ca(&self) -> Option<&Path> {
         let files = self

@@ -1,4 +1,4 @@
-//! Serves /metrics, /healthz, /readyz, /throttle and a status page. All are read-only.
+//! Serves /metrics, /healthz, /readyz, /router-ready, /throttle and a status page. All are read-only.
 
 use std::{fmt::Write, net::SocketAddr, sync::Arc, time::Duration};
 
@@ -43,6 +43,8 @@ pub struct Pages {
     pub coordinator: watch::Receiver<bool>,
     /// Returns the current routing snapshot, or `None` if there is no router.
     pub routing: Box<dyn Fn() -> Option<Arc<RoutingSnapshot>> + Send + Sync>,
+    /// The router's cell.
+    pub cell: Option<vt_proto::ids::CellName>,
 }
 
 /// Binds the HTTP port, so that an unavailable port is reported immediately.
@@ -59,6 +61,7 @@ pub async fn serve(listener: Incoming, pages: Pages, cancel: CancellationToken) 
         .route("/metrics", get(metrics_page))
         .route("/healthz", get(|| async { "ok\n" }))
         .route("/readyz", get(ready))
+        .route("/router-ready", get(router_ready))
         .route("/throttle/{keyspace}", get(throttle))
         .with_state(Arc::new(pages));
     let serving =
@@ -88,6 +91,22 @@ async fn ready(State(pages): State<Arc<Pages>>) -> (StatusCode, String) {
             StatusCode::SERVICE_UNAVAILABLE,
             "mysqld does not answer\n".to_owned(),
         )
+    }
+}
+
+/// For load balancers. It is not part of `/readyz`, for which the playbooks wait in a drained cell too.
+async fn router_ready(State(pages): State<Arc<Pages>>) -> (StatusCode, &'static str) {
+    let Some(snapshot) = (pages.routing)() else {
+        return (StatusCode::NOT_FOUND, "this agent has no router\n");
+    };
+    let policy = pages.cell.as_ref().and_then(|it| snapshot.cell_policy(it));
+    if policy.is_some_and(|it| it.is_drained) {
+        (
+            StatusCode::SERVICE_UNAVAILABLE,
+            "this router's cell is drained\n",
+        )
+    } else {
+        (StatusCode::OK, "ready\n")
     }
 }
 

@@ -43,6 +43,7 @@ pub mod table_sizes;
 pub mod viewers;
 
 mod admission;
+mod cells;
 mod coordinators;
 mod large_vschemas;
 mod leadership;

@@ -253,6 +253,7 @@ mod tests {
             users: Vec::new(),
             revoked: Arc::default(),
             query_rules: Arc::default(),
+            cell_policies: Arc::default(),
         })
     }
 

@@ -66,6 +66,8 @@ words! {
         BackupStored = "backup.stored",
         BackupVerified = "backup.verified",
         BackupYielded = "backup.yielded",
+        CellChanged = "cell.changed",
+        CellPreferred = "cell.preferred",
         CoordinatorAdded = "coordinator.added",
         CoordinatorJoined = "coordinator.joined",
         CoordinatorLeads = "coordinator.leads",
@@ -213,6 +215,7 @@ words! {
         QueryRule = "query-rule",
         Held = "held",
         Drained = "drained",
+        CellCannotBeLost = "cell-cannot-be-lost",
         VersionMixed = "version-mixed",
         NotBackedUp = "not-backed-up",
     }

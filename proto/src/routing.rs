@@ -14,10 +14,10 @@ pub use handover::Handover;
 
 use crate::{
     epoch::{Epoch, Revision},
-    ids::{KeyspaceName, ReplicaSetName, TabletAlias},
+    ids::{CellName, KeyspaceName, ReplicaSetName, TabletAlias},
     keyrange::KeyRange,
     query_rule::QueryRule,
-    topology::{Endpoint, TabletKind},
+    topology::{CellPolicy, Endpoint, TabletKind},
     user::User,
     wire::{BusyTablet, WorkflowRoute},
 };
@@ -160,9 +160,14 @@ pub struct RoutingSnapshot {
     pub revoked: Arc<[String]>,
     /// Sorted by id. Some may have expired.
     pub query_rules: Arc<[QueryRule]>,
+    pub cell_policies: Arc<[CellPolicy]>,
 }
 
 impl RoutingSnapshot {
+    pub fn cell_policy(&self, cell: &CellName) -> Option<&CellPolicy> {
+        self.cell_policies.iter().find(|it| it.cell == *cell)
+    }
+
     pub fn keyspace(&self, name: &str) -> Option<&KeyspaceRoute> {
         let found = self
             .keyspaces

@@ -21,6 +21,34 @@ pub struct Cell {
     pub name: CellName,
 }
 
+/// What an operator has said about a cell. The fields are those of the message in `cells.proto`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct CellPolicy {
+    pub cell: CellName,
+    pub is_drained: bool,
+    pub is_excluded: bool,
+    pub coordinators: Vec<String>,
+}
+
+impl CellPolicy {
+    /// The policy of a cell that has no record of one.
+    pub fn new(cell: CellName) -> Self {
+        Self {
+            cell,
+            is_drained: false,
+            is_excluded: false,
+            coordinators: Vec::new(),
+        }
+    }
+}
+
+/// The cell in which a replica set's primary should be.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct PreferredCell {
+    pub set: ReplicaSetName,
+    pub cell: CellName,
+}
+
 /// A logical database.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Keyspace {

@@ -33,7 +33,7 @@ FAILED = "FAILED"
 
 @contextmanager
 def running_cluster(
-    wants_own_mount: bool, shape: tuple[int, int] = (2, 3), running: Path | None = None, my_cnf: tuple[str, ...] = ()
+    wants_own_mount: bool, shape: tuple[int, int] = (2, 3), running: Path | None = None, my_cnf: tuple[str, ...] = (), cells: str = "zone1"
 ) -> Iterator[Cluster]:
     with ExitStack() as stack:
         folder = stack.enter_context(tempfile.TemporaryDirectory(prefix="vt-movement-"))
@@ -46,7 +46,7 @@ def running_cluster(
             cluster.attach(running)
         else:
             stack.callback(cluster.remove)
-            cluster.start(*shape, my_cnf)
+            cluster.start(*shape, my_cnf, cells)
         yield cluster
 
 
@@ -78,6 +78,22 @@ def keep_logs(cluster: Cluster, name: str) -> None:
     for log in cluster.local.glob("data/*/mysqld.log"):
         shutil.copy(log, folder / f"mysqld-{log.parent.name}.log")
     print(f"the logs are in {folder}")
+
+
+def play_on_one_cluster(name: str, arguments: argparse.Namespace, shape: tuple[int, int], cells: str = "zone1") -> int:
+    """For the suites that register scenarios of their own. Returns the exit code."""
+    if unknown := set(arguments.numbers).difference(*(it.numbers for it in SCENARIOS)):
+        print(f"{name}: there is no scenario {min(unknown)}", file=sys.stderr)
+        return 2
+    chosen = [it for it in SCENARIOS if not arguments.numbers or set(it.numbers) & set(arguments.numbers)]
+    for ending in (signal.SIGTERM, signal.SIGHUP):
+        signal.signal(ending, signal.default_int_handler)
+    with running_cluster(arguments.own_mount, shape, cells=cells) as cluster:
+        results = [play(it, cluster) for it in sorted(chosen, key=lambda it: it.numbers)]
+        if FAILED in results:
+            keep_logs(cluster, name)
+    print(f"{name}: {results.count('passed')} passed, {results.count(FAILED)} failed")
+    return int(FAILED in results)
 
 
 def main() -> int:

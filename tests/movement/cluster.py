@@ -16,7 +16,7 @@ from typing import Any
 from .expect import PATIENCE_SECONDS, CommandError, Failure, equal, until
 from .session import HOST, Session
 
-SET_NAMES = ("main", "second", "third", "fourth")
+SET_NAMES = ("main", "second", "third", "fourth", "fifth", "sixth")
 MAIN, SECOND = SET_NAMES[:2]
 USER = "shopper"
 # vtctl says itself what it waits for. This is for when it does not.
@@ -67,8 +67,8 @@ class Cluster:
         """What `vtctl status` says. Its exit code depends on the findings."""
         return self.run_vtctl("status").stdout
 
-    def start(self, replica_sets: int, tablets: int, my_cnf: tuple[str, ...] = ()) -> None:
-        options = (f"--base-port={free_base_port()}", f"--tablets={tablets}")
+    def start(self, replica_sets: int, tablets: int, my_cnf: tuple[str, ...] = (), cells: str = "zone1") -> None:
+        options = (f"--base-port={free_base_port()}", f"--tablets={tablets}", f"--cell={cells}")
         if my_cnf:
             self.vtctl("local", "up", f"--replica-sets={replica_sets}", *options, "--no-wait")
             self.vtctl("local", "down")

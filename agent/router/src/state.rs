@@ -154,6 +154,8 @@ pub struct State {
     pub aimed: Vec<Rc<ServerPlace>>,
     /// The replica that answered the session's last replica read.
     pub replica: Option<Endpoint>,
+    /// That replica is in another cell because those in the router's own were busy.
+    pub has_spilled: std::cell::Cell<bool>,
     /// The pool of the future primary, in which a connection was opened for this session before a switchover.
     pub successor: Option<Rc<Bucket>>,
     /// The timer of the running statement, if it has a time limit.
@@ -200,6 +202,7 @@ impl State {
             place: None,
             aimed: Vec::new(),
             replica: None,
+            has_spilled: false.into(),
             successor: None,
             timer: None,
             reads_keyspace_log: false,

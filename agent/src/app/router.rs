@@ -67,11 +67,7 @@ pub(super) fn start_router(
     let mut routing = vt_router::Config::new(section.listen, users, backend);
     routing.statement_time_max = section.statement_time_max;
     routing.transaction_time_max = section.transaction_time_max;
-    let own_cell = config
-        .tablet
-        .as_ref()
-        .map(|(tablet, _)| tablet.alias.cell().clone());
-    routing.cell = section.cell.clone().or(own_cell);
+    routing.cell = config.router_cell().cloned();
     routing.replica_lag_ms_max = section
         .replica_lag_max
         .map(|lag| u64::try_from(lag.as_millis()).unwrap_or(u64::MAX));

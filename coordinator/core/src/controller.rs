@@ -464,9 +464,22 @@ impl Core {
         // Only the watched replica sets can have a silent primary: a set is watched once its primary stops reporting.
         let watched = self.rounds.watched();
         let silent = watched
-            .filter_map(|set| self.state.replica_sets.get(set)?.value.primary.as_ref())
-            .filter(|primary| self.health.silent_ms(primary, now) > SILENCE_MS)
-            .count();
+            .filter_map(|set| {
+                Some((
+                    set,
+                    self.state.replica_sets.get(set)?.value.primary.as_ref()?,
+                ))
+            })
+            .filter(|(_, primary)| self.health.silent_ms(primary, now) > SILENCE_MS)
+            .map(|(set, primary)| {
+                let mut elsewhere = self
+                    .members
+                    .of_set(set)
+                    .filter(|it| it.cell() != primary.cell());
+                elsewhere
+                    .any(|it| self.health.is_heard(it))
+                    .then(|| primary.cell())
+            });
         self.mass_failure
             .look(self.state.replica_sets.len(), silent, now);
     }

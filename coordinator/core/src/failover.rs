@@ -17,6 +17,7 @@ pub mod leaving;
 pub mod mass_failure;
 pub mod membership;
 pub mod phase;
+pub mod placement;
 pub mod raising;
 pub mod restored;
 pub mod revoke;

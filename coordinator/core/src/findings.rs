@@ -19,6 +19,7 @@ use crate::{
     log::command::RecordKey,
 };
 
+mod cells;
 mod host;
 mod overload;
 mod security;
@@ -28,6 +29,7 @@ mod stop;
 mod tables;
 mod tablet;
 
+pub use cells::cell_views;
 pub use host::{Host, Hosts};
 pub use overload::overload_findings;
 pub use stop::objections_to_stop;
@@ -158,6 +160,7 @@ pub fn findings(
     }
     workflows(sight, &mut all);
     overload::rules(sight, &mut all);
+    cells::look(sight, &mut all);
     // These findings concern the whole cluster, and a router without a tablet has no record to attach them to.
     let mut about = About {
         subject: RecordKey::Coordinator(sight.status.id),

@@ -39,6 +39,8 @@ const LAG_STEPS_MS: [u64; 8] = [100, 500, 1_000, 2_000, 5_000, 10_000, 30_000, 6
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TabletHealth {
     pub report: Report,
+    /// For a serving primary: the transactions in its report before this one.
+    pub executed_before: Option<GtidSet>,
     /// When the last report came.
     pub received_ms: u64,
     /// The start of the tablet's silence: `received_ms`, plus any time for which this coordinator was paused since.
@@ -203,6 +205,7 @@ impl Health {
         });
         let has_heard_source = same_source.is_some_and(|before| before.has_heard_source);
         let tablet = TabletHealth {
+            executed_before: before.and_then(|it| executed_before(it, &report, now)),
             received_ms: now.monotonic_ms,
             silent_since_ms: now.monotonic_ms,
             first_ms: before.map_or(now.monotonic_ms, |before| before.first_ms),
@@ -310,6 +313,17 @@ impl Health {
         let tablet = self.tablets.get(alias)?;
         (!self.silent.contains(alias)).then(|| service(&tablet.report))
     }
+}
+
+fn executed_before(before: &TabletHealth, report: &Report, now: Now) -> Option<GtidSet> {
+    let is_recent = now.monotonic_ms.saturating_sub(before.received_ms) <= ANSWER_AGE_MS;
+    let serves = report.serving.is_some() && before.report.serving == report.serving;
+    let gtid = before
+        .report
+        .gtid
+        .as_ref()
+        .filter(|_| is_recent && serves)?;
+    Some(gtid.executed.clone())
 }
 
 /// Whether a report is a delayed one: it names an older epoch or an older run of mysqld than the stored report.

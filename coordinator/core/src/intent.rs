@@ -14,7 +14,7 @@ use vt_proto::{
 use crate::{
     event::Now,
     failover::{
-        Situation,
+        Situation, placement,
         switchover::{approaching, best_fit, fit},
         table::{PhaseName, Trigger},
         timeline,
@@ -35,6 +35,7 @@ use crate::{
 
 mod attempt;
 pub mod backups;
+pub mod cells;
 pub mod coordinators;
 mod drains;
 pub mod follows;
@@ -389,6 +390,7 @@ fn enough_tablets(state: &State, set: &ReplicaSetName, policy: Durability) -> Re
             .filter_map(|alias| state.tablets.get(alias))
             .filter(|tablet| tablet.value.kind == TabletKind::Replica)
             .map(|tablet| &tablet.value.alias)
+            .filter(|alias| !placement::is_in_excluded_cell(state, alias))
     };
     for primary in promotable() {
         let ackers = promotable().filter(|it| *it != primary && policy.allows(primary, it));

@@ -32,6 +32,7 @@ use crate::{
 };
 
 mod backups;
+mod cells;
 mod decisions;
 mod deletions;
 mod differing_rows;

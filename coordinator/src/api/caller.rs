@@ -192,6 +192,8 @@ subjects! {
     EndPreparedRequest: "replica-set" replica_set request_id;
     SwitchoverRequest: "replica-set" replica_set request_id;
     SetHoldRequest: "replica-set" replica_set request_id;
+    ChangeCellRequest: "cell" cell request_id;
+    SetPreferredCellRequest: "replica-set" replica_set request_id;
     KillSessionRequest: "session" id;
     GetLogsRequest: "tablet" tablet;
     CheckReplicasRequest: "replica-set" replica_set;

@@ -13,7 +13,7 @@ use vt_coordinator_core::{
 use vt_proto::wire;
 
 use super::{
-    caller, error, query_rules, require_leader,
+    caller, cells, error, query_rules, require_leader,
     survey::Survey,
     table_audit::TableAudit,
     viewers,
@@ -267,6 +267,27 @@ impl wire::on_call_server::OnCall for OnCall {
     ) -> Result<Response<wire::ListQueryRulesResponse>, Status> {
         let listed = query_rules::list(&self.node, &self.survey.routers).await?;
         Ok(Response::new(listed))
+    }
+
+    async fn list_cells(
+        &self,
+        _: Request<wire::ListCellsRequest>,
+    ) -> Result<Response<wire::ListCellsResponse>, Status> {
+        cells::list(&self.node).await
+    }
+
+    async fn change_cell(
+        &self,
+        request: Request<wire::ChangeCellRequest>,
+    ) -> Result<Response<wire::WriteResponse>, Status> {
+        cells::change(&self.node, caller::take(request)).await
+    }
+
+    async fn set_preferred_cell(
+        &self,
+        request: Request<wire::SetPreferredCellRequest>,
+    ) -> Result<Response<wire::WriteResponse>, Status> {
+        cells::prefer(&self.node, caller::take(request)).await
     }
 
     async fn get_logs(

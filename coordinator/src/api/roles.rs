@@ -115,6 +115,9 @@ pub const TABLE: &[(&str, Right)] = &[
     ("vitrail.v1.OnCall/KillSession", Right::Write),
     ("vitrail.v1.OnCall/ChangeQueryRules", Right::Write),
     ("vitrail.v1.OnCall/ListQueryRules", Right::Read),
+    ("vitrail.v1.OnCall/ListCells", Right::Read),
+    ("vitrail.v1.OnCall/ChangeCell", Right::Write),
+    ("vitrail.v1.OnCall/SetPreferredCell", Right::Write),
     // Operators only: a MySQL error in a log may quote a value.
     ("vitrail.v1.OnCall/GetLogs", Right::Write),
     // Operators only: it shows the keys of rows.

@@ -71,7 +71,9 @@ fn replica_set(core: &Core, now: Now, set: &Versioned<ReplicaSet>) -> wire::Repl
         let report = core.health().answer(primary, now);
         report.is_some_and(|report| report.serving == Some(record.epoch))
     };
-    let tablets = core.state().tablets_of(&record.name);
+    let tablets = core.members().of_set(&record.name);
+    let tablets = tablets.filter_map(|it| core.state().tablets.get(it));
+    let preferred = core.state().preferred_cells.get(&record.name);
     let follow = core.state().follows.get(&record.name).map(|it| &it.value);
     wire::ReplicaSetView {
         in_the_way: follow.map_or(Vec::new(), |it| core.leader_view(now).in_the_way(it)),
@@ -81,6 +83,7 @@ fn replica_set(core: &Core, now: Now, set: &Versioned<ReplicaSet>) -> wire::Repl
             .ways_back
             .get(&record.name)
             .map(|it| it.value.clone().into()),
+        preferred_cell: preferred.map_or(String::new(), |it| it.value.cell.to_string()),
         replica_set: Some(record.clone().into()),
         revision: set.revision.0,
         serving: record.primary.as_ref().is_some_and(serves),

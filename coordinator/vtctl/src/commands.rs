@@ -7,6 +7,7 @@ use crate::global::Global;
 
 pub mod archive;
 pub mod backup;
+pub mod cell;
 pub mod certificate;
 pub mod cluster;
 pub mod completions;
@@ -61,7 +62,7 @@ pub enum Command {
     /// Run a whole cluster on this machine
     #[command(subcommand)]
     Local(local::Command),
-    /// Show the cluster and its coordinators
+    /// Show the cluster and its coordinators, and spread primaries over cells
     #[command(subcommand)]
     Cluster(cluster::Command),
     /// Add, remove or replace coordinators; back up and restore the topology
@@ -88,6 +89,9 @@ pub enum Command {
     /// Prepare hosts for maintenance
     #[command(subcommand)]
     Host(host::Command),
+    /// List, drain and exclude cells (availability zones)
+    #[command(subcommand)]
+    Cell(cell::Command),
     /// Create, schedule and verify backups
     #[command(subcommand)]
     Backup(backup::Command),
@@ -173,6 +177,7 @@ pub async fn run(command: Command, global: &Global) -> anyhow::Result<()> {
         Command::Tablet(command) => tablet::run(command, global).await,
         Command::User(command) => user::run(command, global).await,
         Command::Host(command) => host::run(command, global).await,
+        Command::Cell(command) => cell::run(command, global).await,
         Command::Backup(command) => backup::run(command, global).await,
         Command::Restore(command) => restore::run(command, global).await,
         Command::Archive(command) => archive::run(command, global).await,

@@ -6,7 +6,8 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 use vt_proto::wire::{
-    self, FinishedEpoch, Hold, QueryRule, Revocation, Store, record_value::Value,
+    self, CellPolicy, FinishedEpoch, Hold, PreferredCell, QueryRule, Revocation, Store,
+    record_value::Value,
 };
 
 use crate::views::{backup, endpoint, tablet::kind_text, unless_empty};
@@ -19,7 +20,7 @@ pub const FORMAT: &str = "vitrail-topology-1";
 pub const FORMAT_WITH_BACKUPS: &str = "vitrail-topology-2";
 /// The format of a document that has workflows.
 pub const FORMAT_WITH_WORKFLOWS: &str = "vitrail-topology-3";
-/// The format of a document that has revocations, query rules, table-level rights or a way back to an old server.
+/// The format of a document that has revocations, query rules, policies for cells, table-level rights or a way back.
 pub const FORMAT_WITH_REVOCATIONS: &str = "vitrail-topology-4";
 
 /// All records of a cluster at one revision.
@@ -70,6 +71,10 @@ pub struct Topology {
     pub ways_back: BTreeMap<String, String>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub query_rules: Vec<QueryRule>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub cell_policies: Vec<CellPolicy>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub preferred_cells: Vec<PreferredCell>,
 }
 
 /// A user. There is no password, because the coordinators never export one.
@@ -254,6 +259,8 @@ impl Topology {
         if !topology.revocations.is_empty()
             || !topology.ways_back.is_empty()
             || !topology.query_rules.is_empty()
+            || !topology.cell_policies.is_empty()
+            || !topology.preferred_cells.is_empty()
             || places.any(|it| it.contains('.'))
         {
             FORMAT_WITH_REVOCATIONS.clone_into(&mut topology.format);
@@ -317,20 +324,28 @@ impl Topology {
             Value::Workflow(it) => self.workflows.push(it.into()),
             Value::Revocation(it) => self.revocations.push(it),
             Value::QueryRule(it) => self.query_rules.push(it),
+            Value::CellPolicy(it) => self.cell_policies.push(it),
+            Value::PreferredCell(it) => self.preferred_cells.push(it),
             Value::Store(it) => self.stores.push(it),
             Value::BackupPolicy(it) => self.backup_policies.push(it.into()),
             Value::Backup(it) => self.backups.push(it.into()),
             Value::Restore(it) => self.restores.push(it.into()),
-            Value::User(user) => {
-                let user_of = User {
-                    revision,
-                    grants: crate::views::user::grants([user.grants, user.table_grants].concat()),
-                    connections_max: user.connections_max,
-                    statements_per_second_max: user.statements_per_second_max,
-                    certificate: unless_empty(user.certificate),
-                };
-                self.users.insert(user.name, user_of);
-            }
+            Value::User(user) => drop(
+                self.users
+                    .insert(user.name.clone(), User::of(revision, user)),
+            ),
+        }
+    }
+}
+
+impl User {
+    fn of(revision: u64, user: wire::User) -> Self {
+        Self {
+            revision,
+            grants: crate::views::user::grants([user.grants, user.table_grants].concat()),
+            connections_max: user.connections_max,
+            statements_per_second_max: user.statements_per_second_max,
+            certificate: unless_empty(user.certificate),
         }
     }
 }

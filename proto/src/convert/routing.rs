@@ -17,6 +17,7 @@ use crate::{
         DeltaError, Handover as ShardHandover, KeyspaceRoute, ReplicaRoute, ReplicaSetRoute,
         RoutingDelta, RoutingSnapshot, RoutingUpdate, RoutingVersion, ServingState, ShardRoute,
     },
+    topology::CellPolicy,
     topology::Endpoint,
     user::User,
     wire::{self, routing_update::Update},
@@ -65,7 +66,7 @@ pub fn read_update(
 messages! {
     RoutingDelta {
         from, to, cluster_id, keyspaces, removed_keyspaces, replica_sets, removed_replica_sets,
-        users, removed_users, revoked, query_rules,
+        users, removed_users, revoked, query_rules, cell_policies,
     }
     KeyspaceRoute {
         name, shards, vschema, routing_rules, workflows, last_switch, handovers, layouts, online_ddl,
@@ -103,6 +104,15 @@ field!(
         rules: rule_messages(&it)
     },
     |_, it: wire::QueryRules| Ok(known_rules(it.rules))
+);
+
+field!(
+    Arc<[CellPolicy]>,
+    wire::CellPolicies,
+    |it: Self| wire::CellPolicies {
+        policies: it.to_vec().into_wire()
+    },
+    |name, it: wire::CellPolicies| CellPolicy::from_list(name, it.policies).map(Self::from)
 );
 
 fn rule_messages(rules: &[QueryRule]) -> Vec<wire::QueryRule> {
@@ -221,6 +231,7 @@ impl From<&RoutingSnapshot> for wire::RoutingSnapshot {
             users: into_messages(snapshot.users.clone()),
             revoked: snapshot.revoked.to_vec(),
             query_rules: rule_messages(&snapshot.query_rules),
+            cell_policies: snapshot.cell_policies.to_vec().into_wire(),
         }
     }
 }
@@ -240,6 +251,7 @@ impl TryFrom<wire::RoutingSnapshot> for RoutingSnapshot {
             users: Field::from_wire("users", snapshot.users)?,
             revoked: snapshot.revoked.into(),
             query_rules: known_rules(snapshot.query_rules),
+            cell_policies: CellPolicy::from_list("cell_policies", snapshot.cell_policies)?.into(),
         })
     }
 }
@@ -307,6 +319,7 @@ mod tests {
             })],
             revoked: ["0f".repeat(16)].into(),
             query_rules: [QueryRule::new(crate::query_rule::Action::Timeout, 5)].into(),
+            cell_policies: [CellPolicy::new("zone1".parse().unwrap())].into(),
             users: vec![Arc::new(User {
                 name: "app".parse().unwrap(),
                 password: PasswordHashes::HIDDEN,

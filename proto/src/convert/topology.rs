@@ -9,9 +9,9 @@ use crate::{
     query_rule::QueryRule,
     revocation::Revocation,
     topology::{
-        AuditEvent, Cell, Coordinator, Drain, Durability, Endpoint, FinishedEpoch,
-        HISTORY_EPOCHS_MAX, Hold, Keyspace, Leaving, Phase, Raising, ReplicaSet, SchemaChange,
-        SchemaChangeStatus, Shard, Standing, Tablet, TabletKind, VschemaTable,
+        AuditEvent, Cell, CellPolicy, Coordinator, Drain, Durability, Endpoint, FinishedEpoch,
+        HISTORY_EPOCHS_MAX, Hold, Keyspace, Leaving, Phase, PreferredCell, Raising, ReplicaSet,
+        SchemaChange, SchemaChangeStatus, Shard, Standing, Tablet, TabletKind, VschemaTable,
     },
     wire,
 };
@@ -19,6 +19,8 @@ use crate::{
 messages! {
     Endpoint { host with not_empty, port }
     Cell { name }
+    CellPolicy { cell, is_drained, is_excluded, coordinators }
+    PreferredCell { replica_set as set, cell }
     Keyspace { name, online_ddl, transaction_mode }
     Shard { keyspace, range, replica_set }
     Tablet { alias, kind, replica_set, mysql, router }

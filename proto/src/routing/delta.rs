@@ -6,6 +6,7 @@ use super::{KeyspaceRoute, ReplicaSetRoute, RoutingSnapshot, RoutingVersion};
 use crate::{
     ids::{KeyspaceName, ReplicaSetName, UserName},
     query_rule::QueryRule,
+    topology::CellPolicy,
     user::User,
 };
 
@@ -28,6 +29,8 @@ pub struct RoutingDelta {
     pub revoked: Option<Arc<[String]>>,
     /// All query rules, if one has changed.
     pub query_rules: Option<Arc<[QueryRule]>>,
+    /// The policies of all cells, if one has changed.
+    pub cell_policies: Option<Arc<[CellPolicy]>>,
 }
 
 /// An update for routers: the full snapshot, and its delta from the previous one.
@@ -70,6 +73,8 @@ impl RoutingDelta {
             removed_users,
             revoked: (from.revoked != to.revoked).then(|| to.revoked.clone()),
             query_rules: (from.query_rules != to.query_rules).then(|| to.query_rules.clone()),
+            cell_policies: (from.cell_policies != to.cell_policies)
+                .then(|| to.cell_policies.clone()),
         }
     }
 
@@ -80,10 +85,12 @@ impl RoutingDelta {
         let (mut keyspaces, mut replica_sets) = (BTreeMap::new(), BTreeMap::new());
         let mut users = BTreeMap::new();
         let (mut to, mut revoked, mut query_rules) = (first.to, None, None);
+        let mut cell_policies = None;
         for delta in std::iter::once(first).chain(deltas) {
             to = delta.to;
             revoked = delta.revoked.clone().or(revoked);
             query_rules = delta.query_rules.clone().or(query_rules);
+            cell_policies = delta.cell_policies.clone().or(cell_policies);
             let (changed, removed) = (&delta.keyspaces, &delta.removed_keyspaces);
             keyspaces.extend(removed.iter().map(|name| (name, None)));
             keyspaces.extend(changed.iter().map(|route| (&route.name, Some(route))));
@@ -108,6 +115,7 @@ impl RoutingDelta {
             removed_users,
             revoked,
             query_rules,
+            cell_policies,
         })
     }
 
@@ -121,6 +129,7 @@ impl RoutingDelta {
             && self.removed_users.is_empty()
             && self.revoked.is_none()
             && self.query_rules.is_none()
+            && self.cell_policies.is_none()
     }
 }
 
@@ -162,6 +171,11 @@ impl RoutingSnapshot {
                 .query_rules
                 .as_ref()
                 .unwrap_or(&self.query_rules)
+                .clone(),
+            cell_policies: delta
+                .cell_policies
+                .as_ref()
+                .unwrap_or(&self.cell_policies)
                 .clone(),
         })
     }
@@ -296,6 +310,7 @@ mod tests {
             users: users.map(user).collect(),
             revoked: Arc::default(),
             query_rules: Arc::default(),
+            cell_policies: Arc::default(),
             keyspaces,
             replica_sets,
         }

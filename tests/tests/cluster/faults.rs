@@ -129,6 +129,7 @@ const ELSEWHERE: &[(FindingId, &str)] = &[
         "tests/movement/scenarios/servers.py",
     ),
     (FindingId::ServerFull, "tests/overload/storms.py"),
+    (FindingId::CellCannotBeLost, "tests/zones/cells.py"),
     (FindingId::VersionMixed, "tests/scripts/upgrade-mysql"),
     (
         FindingId::RowsDiffer,

@@ -1,92 +1,150 @@
-//! Chooses the replica for a session's reads: the least loaded one, in the router's own cell if possible. The session
-//! stays on that replica while it is usable, so that its reads do not go back in time.
+//! Chooses the replica for a session's reads: the least loaded one, in the router's own cell unless that is much busier
+//! than another. The session stays on that replica while it is usable, so that its reads do not go back in time.
 //!
 //! The caller decides which replicas are usable.
 
-use vt_proto::topology::Endpoint;
+use vt_proto::{ids::CellName, routing::RoutingSnapshot, topology::Endpoint};
+
+/// A few statements at a time are no reason to pay for traffic between cells.
+const SPILL_MARGIN: usize = 2;
+
+/// Where a replica is, seen from the router. The best comes first.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Distance {
+    OwnCell,
+    OtherCell,
+    /// Its cell or the router's is excluded, which usually means that it is in another region.
+    Far,
+    Drained,
+}
+
+impl Distance {
+    pub fn between(
+        snapshot: &RoutingSnapshot,
+        router: Option<&CellName>,
+        replica: &CellName,
+    ) -> Self {
+        let is_excluded = |cell| snapshot.cell_policy(cell).is_some_and(|it| it.is_excluded);
+        if snapshot
+            .cell_policy(replica)
+            .is_some_and(|it| it.is_drained)
+        {
+            Self::Drained
+        } else if router == Some(replica) {
+            Self::OwnCell
+        } else if is_excluded(replica) || router.is_some_and(is_excluded) {
+            Self::Far
+        } else {
+            Self::OtherCell
+        }
+    }
+}
 
 /// A replica that may answer.
 #[derive(Debug, Clone, Copy)]
 pub struct Candidate<'a> {
     pub endpoint: &'a Endpoint,
-    /// Whether the replica is in the router's cell.
-    pub is_near: bool,
+    pub distance: Distance,
     /// How many statements this router thread has running on the replica or waiting for a connection to it.
     pub load: usize,
 }
 
-/// Chooses a replica for a session that last used `kept`. Ties are broken by the session id.
+#[derive(Debug, Clone, Copy)]
+pub struct Choice<'a> {
+    pub endpoint: &'a Endpoint,
+    /// The session left the router's cell because of load. One that left because of a failure returns when it can.
+    pub has_spilled: bool,
+}
+
+/// Chooses a replica for a session whose last choice was `kept`. Ties are broken by the session id.
 pub fn choose<'a>(
     candidates: &[Candidate<'a>],
-    kept: Option<&Endpoint>,
+    kept: Option<Choice<'_>>,
     session: u64,
-) -> Option<&'a Endpoint> {
-    let rank = |it: &Candidate<'_>| (!it.is_near, it.load);
-    let best = candidates.iter().map(rank).min()?;
-    let same = candidates
-        .iter()
-        .find(|it| Some(it.endpoint) == kept && it.is_near != best.0);
-    if let Some(same) = same {
-        return Some(same.endpoint);
+) -> Option<Choice<'a>> {
+    let rank = |it: &Candidate<'_>| (it.distance, it.load);
+    let nearest = candidates.iter().map(rank).min()?;
+    if let Some(kept) = kept
+        && let Some(same) = candidates.iter().find(|it| it.endpoint == kept.endpoint)
+        && (same.distance == nearest.0 || kept.has_spilled && same.distance == Distance::OtherCell)
+    {
+        let endpoint = same.endpoint;
+        return Some(Choice {
+            endpoint,
+            has_spilled: kept.has_spilled,
+        });
     }
+    let relieves =
+        |it: &(Distance, usize)| it.0 == Distance::OtherCell && nearest.1 > 2 * it.1 + SPILL_MARGIN;
+    let spill = candidates.iter().map(rank).filter(relieves).min();
+    let best = spill.unwrap_or(nearest);
     let equal: Vec<_> = candidates.iter().filter(|it| rank(it) == best).collect();
     let index = session.checked_rem(equal.len() as u64)?;
-    Some(equal[index as usize].endpoint)
+    Some(Choice {
+        endpoint: equal[index as usize].endpoint,
+        has_spilled: spill.is_some(),
+    })
 }
 
 #[cfg(test)]
 mod tests {
+    use super::Distance::{Drained, Far, OtherCell as Other, OwnCell as Own};
     use super::*;
 
-    /// A replica's name, whether it is in the router's cell, and its load.
-    type Given = (&'static str, bool, usize);
-    /// The usable replicas, the session's previous replica, the session id, and the expected choice.
+    /// The distance and load of the usable replicas a, b and so on, the session's previous choice, the session id, and
+    /// the expected choice. A capital letter is a choice because of load.
     type Case = (
-        &'static [Given],
-        Option<&'static str>,
+        &'static [(Distance, usize)],
+        Option<char>,
         u64,
-        Option<&'static str>,
+        Option<char>,
     );
 
     const CASES: &[Case] = &[
-        (&[], Some("a"), 7, None),
-        // A replica in the router's cell wins even if it is busier.
-        (&[("a", false, 0), ("b", true, 9)], None, 0, Some("b")),
-        (&[("a", true, 3), ("b", true, 2)], None, 0, Some("b")),
+        (&[], Some('a'), 7, None),
+        (&[(Own, 3), (Own, 2)], None, 0, Some('b')),
         // Ties are broken by the session id.
-        (&[("a", true, 1), ("b", true, 1)], None, 5, Some("b")),
+        (&[(Own, 1), (Own, 1)], None, 5, Some('b')),
+        // A replica in the router's cell wins unless it is much busier.
+        (&[(Other, 0), (Own, 2)], None, 0, Some('b')),
+        (&[(Other, 4), (Own, 10)], None, 0, Some('b')),
+        (&[(Other, 4), (Own, 11)], None, 0, Some('A')),
+        (&[(Far, 0), (Own, 99)], None, 0, Some('b')),
+        (&[(Far, 0), (Other, 99)], None, 0, Some('b')),
         // The session keeps its replica, unless that is no longer usable.
-        (&[("a", true, 0), ("b", true, 9)], Some("b"), 0, Some("b")),
-        (&[("a", true, 5)], Some("b"), 0, Some("a")),
-        // The session keeps a replica in another cell only while its own cell has none.
-        (&[("a", false, 0), ("b", false, 9)], Some("b"), 0, Some("b")),
-        (&[("a", true, 9), ("b", false, 0)], Some("b"), 0, Some("a")),
+        (&[(Own, 0), (Own, 9)], Some('b'), 0, Some('b')),
+        (&[(Other, 0), (Own, 99)], Some('b'), 0, Some('b')),
+        (&[(Own, 0), (Other, 9)], Some('B'), 0, Some('B')),
+        (&[(Own, 5)], Some('B'), 0, Some('a')),
+        // After a failure, it returns to the router's cell.
+        (&[(Other, 0), (Other, 9)], Some('b'), 0, Some('b')),
+        (&[(Own, 2), (Other, 0)], Some('b'), 0, Some('a')),
+        // A drained cell is the last resort.
+        (&[(Far, 9), (Drained, 0)], Some('B'), 0, Some('a')),
+        (&[(Drained, 0)], None, 0, Some('a')),
     ];
 
-    fn endpoint(host: &str) -> Endpoint {
-        Endpoint {
+    #[test]
+    fn replicas_are_chosen_by_cell_and_by_load() {
+        let endpoints = ["a", "b"].map(|host| Endpoint {
             host: host.to_owned(),
             port: 3306,
-        }
-    }
-
-    #[test]
-    fn replicas_are_chosen_by_cell_and_then_by_load() {
+        });
+        let choice = |name: char| Choice {
+            endpoint: &endpoints[usize::from(name.eq_ignore_ascii_case(&'b'))],
+            has_spilled: name.is_uppercase(),
+        };
+        let parts = |it: Choice<'_>| (it.endpoint.clone(), it.has_spilled);
         for (given, kept, session, expected) in CASES {
-            let endpoints: Vec<_> = given.iter().map(|(name, ..)| endpoint(name)).collect();
-            let candidates: Vec<_> = endpoints
-                .iter()
-                .zip(*given)
-                .map(|(endpoint, (_, is_near, load))| Candidate {
-                    endpoint,
-                    is_near: *is_near,
-                    load: *load,
-                })
-                .collect();
-            let kept_at = kept.map(endpoint);
-            let chosen = choose(&candidates, kept_at.as_ref(), *session);
-            let chosen = chosen.map(|it| it.host.as_str());
-            assert_eq!(chosen, *expected, "{given:?} {kept:?} {session}");
+            let candidate = |(endpoint, &(distance, load))| Candidate {
+                endpoint,
+                distance,
+                load,
+            };
+            let candidates = Vec::from_iter(endpoints.iter().zip(*given).map(candidate));
+            let chosen = choose(&candidates, kept.map(choice), *session);
+            let expected = expected.map(choice).map(parts);
+            assert_eq!(chosen.map(parts), expected, "{given:?} {kept:?} {session}");
         }
     }
 }

@@ -15,7 +15,7 @@ use vt_proto::topology::{Endpoint, TabletKind};
 use vt_proto::user::User;
 use vt_sql::Traits;
 
-use super::choice::{Candidate, choose};
+use super::choice::{Candidate, Choice, Distance, choose};
 use super::reads::role_for;
 use super::{Request, Worker};
 use crate::catalog::is_sharded;
@@ -375,6 +375,7 @@ fn replica(
     kind: TabletKind,
 ) -> Option<Server> {
     let lag_max = state.common.variables.replica_lag_max_ms(&worker.reads);
+    let snapshot = worker.topology.load();
     let fit: Vec<Candidate<'_>> = set
         .replicas
         .iter()
@@ -383,13 +384,18 @@ fn replica(
         .filter(|replica| !worker.is_shunned(&replica.mysql))
         .map(|replica| Candidate {
             endpoint: &replica.mysql,
-            is_near: worker.cell.as_ref() == Some(replica.alias.cell()),
+            distance: Distance::between(&snapshot, worker.cell.as_ref(), replica.alias.cell()),
             load: worker.pool.load(&replica.mysql),
         })
         .collect();
-    let endpoint = choose(&fit, state.replica.as_ref(), state.id)?.clone();
-    Some(Server {
+    let kept = state.replica.as_ref().map(|endpoint| Choice {
         endpoint,
+        has_spilled: state.has_spilled.get(),
+    });
+    let choice = choose(&fit, kept, state.id)?;
+    state.has_spilled.set(choice.has_spilled);
+    Some(Server {
+        endpoint: choice.endpoint.clone(),
         purpose: Purpose::Read,
     })
 }

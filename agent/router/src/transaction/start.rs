@@ -221,6 +221,7 @@ impl Transaction {
         }
         if moved.replica.is_some() {
             own.replica = moved.replica.take();
+            own.has_spilled.set(moved.has_spilled.get());
         }
         own.pins.diagnostics = false;
         own.may_have_ended = false;

@@ -206,6 +206,7 @@ pub fn snapshot(
         users: Vec::new(),
         revoked: Default::default(),
         query_rules: Default::default(),
+        cell_policies: Default::default(),
         cluster_id: "test".to_owned(),
         version: RoutingVersion {
             revision: Revision(revision),

@@ -24,6 +24,7 @@ fn snapshot(revision: u64) -> RoutingSnapshot {
         users: Vec::new(),
         revoked: Arc::default(),
         query_rules: Arc::default(),
+        cell_policies: Arc::default(),
         cluster_id: "c".into(),
         version: RoutingVersion {
             revision: Revision(revision),

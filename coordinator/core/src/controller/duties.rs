@@ -103,7 +103,7 @@ impl Core {
             self.refuse(now, alias, why, effects);
             return false;
         }
-        match membership::register(&self.state, &self.health, now, report) {
+        match membership::register(&self.state, &self.members, &self.health, now, report) {
             Registration::Known => drop(self.refused.remove(alias)),
             Registration::Propose { changes, event } => {
                 drop(self.refused.remove(alias));

@@ -10,7 +10,7 @@ use vt_proto::{
     topology::{Phase, Tablet},
 };
 
-use super::{Situation, departure::departure, engines::lacking, restored};
+use super::{Situation, departure::departure, engines::lacking, placement, restored};
 use crate::failover::durability;
 use crate::log::format;
 
@@ -56,6 +56,8 @@ pub struct Candidate {
     pub alias: TabletAlias,
     /// The number of transactions that the tablet has received but not applied.
     pub backlog: u64,
+    /// The tablet's cell has just been excluded, and it is still an acker or was the primary.
+    excluded: bool,
     /// A check has found wrong rows on the tablet. Promotion would spread them, so it is the last choice.
     differs: bool,
     /// The tablet's host is drained for maintenance, so others are preferred, however large their backlog.
@@ -65,6 +67,7 @@ pub struct Candidate {
     /// The tablet is the primary that was just deposed. Whatever cut it off from its ackers or coordinators may recur,
     /// so it is chosen only if all others have a long backlog.
     deposed: bool,
+    in_preferred_cell: bool,
     preference: (bool, bool, bool),
     /// Too few tablets are running that the durability policy allows to acknowledge this one's writes.
     lonely: bool,
@@ -87,6 +90,7 @@ pub fn candidates(
                 is_revoked(situation, report)
             };
             if !stopped
+                || !placement::may_promote(situation, previous, &tablet.alias)
                 || cannot_apply(report).is_some()
                 || lacking(situation, &tablet.alias).is_some()
                 || position.received.union(&position.executed) != *maximum
@@ -98,6 +102,8 @@ pub fn candidates(
                 alias: tablet.alias.clone(),
                 lonely: is_lonely(situation, &tablet.alias),
                 backlog: maximum.subtract(&position.executed).count(),
+                excluded: placement::is_in_excluded_cell(situation.state, &tablet.alias),
+                in_preferred_cell: placement::is_in_preferred_cell(situation, &tablet.alias),
                 differs: has_differing_rows(situation, &tablet.alias),
                 drained: departure(situation, &tablet.alias).is_some(),
                 newer: older(situation, previous, &tablet.alias).next().is_some(),
@@ -114,6 +120,7 @@ pub fn candidates(
         let rank = |it: &Candidate| {
             let has_long_to_apply = it.backlog >= BACKLOG_LONG;
             let duty = (
+                it.excluded,
                 it.lonely,
                 it.differs,
                 it.drained,
@@ -121,7 +128,7 @@ pub fn candidates(
                 it.newer,
                 it.deposed,
             );
-            (duty, it.backlog, it.preference)
+            (duty, !it.in_preferred_cell, it.backlog, it.preference)
         };
         rank(a).cmp(&rank(b)).then_with(|| a.alias.cmp(&b.alias))
     });
@@ -333,16 +340,15 @@ pub fn ackers_after_failover(
     fill(situation, candidate, ackers, spare)
 }
 
-/// The tablets that the durability policy allows to acknowledge the writes of `candidate`.
+/// The tablets that the policies allow to acknowledge the writes of `candidate`.
 fn may_acknowledge<'a>(
     situation: &Situation<'a>,
     candidate: &TabletAlias,
 ) -> impl Iterator<Item = &'a TabletAlias> {
-    let durability = situation.record().durability;
     situation
         .promotable()
         .map(|tablet| &tablet.alias)
-        .filter(move |alias| *alias != candidate && durability.allows(candidate, alias))
+        .filter(move |alias| *alias != candidate && placement::allows(situation, candidate, alias))
 }
 
 /// The ackers after a switchover: the current ones, without the new primary and those that the policy excludes for it.
@@ -354,7 +360,7 @@ pub fn ackers_after_switchover(
 ) -> Option<BTreeSet<TabletAlias>> {
     let record = situation.record();
     let mut ackers = record.ackers.clone();
-    ackers.retain(|acker| acker != candidate && record.durability.allows(candidate, acker));
+    ackers.retain(|acker| acker != candidate && placement::allows(situation, candidate, acker));
     ackers.extend(lingering(situation, candidate));
     let others = || may_acknowledge(situation, candidate);
     let spare = others().filter(|alias| *alias == previous).chain(others());
@@ -421,7 +427,9 @@ fn fill<'a>(
     let durability = situation.record().durability;
     let answers = |alias: &TabletAlias| situation.answer(alias).is_some();
     let count = |ackers: &BTreeSet<TabletAlias>, counts: &dyn Fn(&TabletAlias) -> bool| {
-        let wanted = ackers.iter().filter(|it| durability.allows(candidate, it));
+        let wanted = ackers
+            .iter()
+            .filter(|it| placement::allows(situation, candidate, it));
         wanted.filter(|it| counts(it)).count()
     };
     let needed = durability.acks() as usize;
@@ -483,7 +491,9 @@ pub fn prospect(situation: &Situation<'_>) -> Result<GtidSet, String> {
     // A tablet with exactly the GTIDs that this epoch began with may be promoted if no acker has newer ones.
     let start = &record.start_gtid;
     let is_spare = |tablet: &Tablet| {
-        Some(&tablet.alias) != record.primary.as_ref() && has_exactly(&tablet.alias, start)
+        let alias = &tablet.alias;
+        let may_replace = |it| alias != it && placement::may_promote(situation, it, alias);
+        record.primary.as_ref().is_none_or(may_replace) && has_exactly(alias, start)
     };
     let has_spare = || situation.promotable().any(is_spare);
     match maximum.contains(start) {

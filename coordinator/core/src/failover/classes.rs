@@ -319,7 +319,7 @@ pub const CLASSES: &[Class] = &[
     class!(
         "",
         "many primaries are silent at the same time",
-        "more than 30 % of four or more replica sets",
+        "more than 30 % of four or more replica sets, apart from those of one lost cell",
         Acts,
         "the coordinator suspects its own network, so silence starts no failover; an exit of mysqld still does",
         "{} ms",

@@ -1,6 +1,6 @@
-//! Starts a switchover away from a primary whose host is drained, or whose guard was asked to stop mysqld, as soon as
-//! another tablet can take over. If none can, the primary stays and the reason is reported. A failover chooses a
-//! drained tablet only if no other has all transactions.
+//! Starts a switchover away from a primary whose host or cell is drained, whose cell is excluded, or whose guard was
+//! asked to stop mysqld, as soon as another tablet can take over. If none can, the primary stays and the reason is
+//! reported. A failover chooses a drained tablet only if no other has all transactions.
 
 use vt_proto::{audit::EventKind, ids::TabletAlias};
 
@@ -42,8 +42,9 @@ fn changes_schema(situation: &Situation<'_>, primary: &TabletAlias) -> bool {
 
 /// The delay before a switchover attempt. Zero if the replica set is unchanged since the drain: none was tried yet.
 fn pause_ms(situation: &Situation<'_>, primary: &TabletAlias, why: Departure) -> u64 {
-    let drain = situation.state.drains.get(primary);
-    match drain.is_some_and(|drain| drain.revision > situation.set.revision) {
+    let of_host = situation.state.drains.get(primary).map(|it| it.revision);
+    let of_cell = situation.state.cell_policies.get(primary.cell());
+    match of_host.max(of_cell.map(|it| it.revision)) > Some(situation.set.revision) {
         true => 0,
         // The guard waits only a few seconds, so attempts follow each other quickly.
         false if why == Departure::Stopping => SWITCHOVER_MS,

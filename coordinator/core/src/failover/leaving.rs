@@ -31,7 +31,7 @@ use vt_proto::{
 use super::{
     Situation, Verdict,
     candidate::{errant, unkept},
-    raising,
+    placement, raising,
     table::Trigger,
 };
 use crate::{
@@ -265,9 +265,14 @@ fn why(situation: &Situation<'_>, primary: &TabletAlias, acker: &TabletAlias) ->
     if !record.durability.allows(primary, acker) {
         return Some("the durability policy requires acknowledgements from other cells".to_owned());
     }
+    if placement::is_in_excluded_cell(situation.state, acker) {
+        return Some("its cell is excluded".to_owned());
+    }
     // Remove surplus ackers, because each is one more tablet that must answer in a failover.
     let useful = || useful(situation, primary);
-    if useful().count() > raising::ackers_wanted(record) && useful().last() == Some(acker) {
+    if useful().count() > raising::ackers_wanted(record)
+        && placement::worst_acker(situation, primary, &Vec::from_iter(useful())) == Some(acker)
+    {
         return Some("there are more ackers than the policy needs".to_owned());
     }
     let replication = report.replication.as_ref();
@@ -297,17 +302,16 @@ fn why(situation: &Situation<'_>, primary: &TabletAlias, acker: &TabletAlias) ->
         .then(|| "its agent reports that it needs a copy".to_owned())
 }
 
-/// The ackers that the durability policy allows and that are not lost. A lost acker stays listed until it is removed,
+/// The ackers that the policies allow and that are not lost. A lost acker stays listed until it is removed,
 /// but must not prevent a working tablet from being added.
 pub fn useful<'a>(
     situation: &Situation<'a>,
     primary: &TabletAlias,
 ) -> impl Iterator<Item = &'a TabletAlias> {
     let record = situation.record();
-    record
-        .ackers
-        .iter()
-        .filter(move |acker| record.durability.allows(primary, acker) && !is_lost(situation, acker))
+    record.ackers.iter().filter(move |acker| {
+        placement::allows(situation, primary, acker) && !is_lost(situation, acker)
+    })
 }
 
 /// Whether an acker has been silent or disconnected for at least `LOST_MS`.

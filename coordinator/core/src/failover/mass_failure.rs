@@ -1,5 +1,9 @@
 //! Detects that many primaries are silent at once. The likelier cause is then this coordinator's
-//! own connection.
+//! own connection, unless the loss of one cell explains it.
+
+use std::collections::BTreeMap;
+
+use vt_proto::ids::CellName;
 
 use crate::event::Now;
 
@@ -17,9 +21,21 @@ pub struct MassFailure {
 }
 
 impl MassFailure {
-    /// Updates the state from the number of replica sets, and the number of those whose primary is silent.
-    pub fn look(&mut self, sets: usize, silent: usize, now: Now) {
-        let many = sets >= MASS_FAILURE_SETS_MIN && silent * 100 > sets * MASS_FAILURE_PERCENT;
+    /// Updates the state from the number of replica sets. `silent` has an item for each silent primary: its cell, if a
+    /// tablet of its replica set still reports from another one. The cell with most of these is taken to be lost.
+    pub fn look<'a>(
+        &mut self,
+        sets: usize,
+        silent: impl Iterator<Item = Option<&'a CellName>>,
+        now: Now,
+    ) {
+        let mut by_cell = BTreeMap::<_, usize>::new();
+        silent.for_each(|cell| *by_cell.entry(cell).or_default() += 1);
+        let in_cells = by_cell.iter().filter(|(cell, _)| cell.is_some());
+        let explained = in_cells.map(|(_, count)| *count).max().unwrap_or(0);
+        let others = by_cell.values().sum::<usize>() - explained;
+        let many = sets >= MASS_FAILURE_SETS_MIN
+            && others * 100 > (sets - explained) * MASS_FAILURE_PERCENT;
         self.since_ms = match self.since_ms {
             Some(since_ms) if many => Some(since_ms),
             _ => many.then_some(now.monotonic_ms),

@@ -8,19 +8,22 @@ use vt_proto::{
     topology::{AuditEvent, Cell, Durability, Phase, ReplicaSet, TABLETS_OF_A_SET_MAX, Tablet},
 };
 
-use super::{Situation, Verdict, candidate::position, leaving, raising, restored, table::Trigger};
+use super::{
+    Situation, Verdict, candidate::position, leaving, placement, raising, restored, table::Trigger,
+};
 use crate::{
     event::Now,
     failover::durability::ACKS_DEFAULT,
-    health::Health,
+    health::{Health, receives},
     log::{
         command::{Change, RecordValue},
         format,
+        set_members::SetMembers,
         state::State,
     },
 };
 
-/// A replica that lags more than this has not caught up enough to become an acker.
+/// A replica that lags more than this does not replace a working acker, because a failover might wait for its applier.
 pub const ACKER_LAG_MS: u64 = 1_000;
 /// Another host may take over an alias once its registered host has not reported for this long.
 pub const ALIAS_HELD_MS: u64 = 3_000;
@@ -40,10 +43,16 @@ pub enum Registration {
 }
 
 /// Compares a report with the records.
-pub fn register(state: &State, health: &Health, now: Now, report: &Report) -> Registration {
+pub fn register(
+    state: &State,
+    members: &SetMembers,
+    health: &Health,
+    now: Now,
+    report: &Report,
+) -> Registration {
     let tablet = &report.tablet;
     let Some(known) = state.tablets.get(&tablet.alias) else {
-        return first_contact(state, now, tablet);
+        return first_contact(state, members, now, tablet);
     };
     if known.value == *tablet {
         return Registration::Known;
@@ -105,21 +114,15 @@ pub fn event(now: Now, alias: &TabletAlias, kind: EventKind, message: String) ->
     }
 }
 
-fn first_contact(state: &State, now: Now, tablet: &Tablet) -> Registration {
-    let known = state.tablets.values();
-    let known = known.filter(|it| it.value.replica_set == tablet.replica_set);
-    if known.count() >= TABLETS_OF_A_SET_MAX {
+fn first_contact(state: &State, members: &SetMembers, now: Now, tablet: &Tablet) -> Registration {
+    if members.of_set(&tablet.replica_set).count() >= TABLETS_OF_A_SET_MAX {
         return Registration::Refused(format!(
             "replica set {} has {TABLETS_OF_A_SET_MAX} tablets, which is the limit: delete one, or put {} in another replica set",
             tablet.replica_set, tablet.alias
         ));
     }
     // Refuse a duplicate server id: the two servers would each skip the other's transactions as their own.
-    let namesake = state
-        .tablets
-        .keys()
-        .find(|other| other.server_id() == tablet.alias.server_id());
-    if let Some(other) = namesake {
+    if let Some(other) = members.with_server_id(tablet.alias.server_id()) {
         return Registration::Refused(format!(
             "the aliases {} and {other} give mysqld the same server id, {}: give this tablet another alias",
             tablet.alias,
@@ -200,39 +203,49 @@ fn has_part(state: &State, alias: &TabletAlias, set: &ReplicaSetName) -> bool {
     })
 }
 
-/// Adds an acker if more are wanted and a replica has caught up with the primary.
+/// Adds an acker if a replica has received the primary's transactions, and more ackers are wanted or it is in a better
+/// cell than one of them. `leaving` then removes the one too many.
 ///
 /// The tablet acknowledges only after it has seen the new record, so the record always lists every possible acker.
 pub fn add_acker(situation: &Situation<'_>, primary: &TabletAlias) -> Verdict {
     let record = situation.record();
-    let allowed = |acker: &TabletAlias| record.durability.allows(primary, acker);
-    if leaving::useful(situation, primary).count() >= raising::ackers_wanted(record) {
-        return Verdict::Wait;
-    }
-    let Some(source) = situation.answer(primary) else {
+    let mut others = situation
+        .promotable()
+        .map(|tablet| &tablet.alias)
+        .filter(|alias| *alias != primary && !record.ackers.contains(*alias))
+        .filter(|alias| placement::allows(situation, primary, alias))
+        .filter(|alias| !record.locked_out.contains(*alias))
+        .peekable();
+    let Some(source) = others.peek().and_then(|_| situation.answer(primary)) else {
         return Verdict::Wait;
     };
-    let ready = situation
-        .promotable()
-        .filter(|tablet| tablet.alias != *primary && !record.ackers.contains(&tablet.alias))
-        .filter(|tablet| allowed(&tablet.alias))
-        .filter(|tablet| !record.locked_out.contains(&tablet.alias))
-        .find(|tablet| {
-            situation
-                .answer(&tablet.alias)
-                .is_some_and(|report| is_level(situation, primary, source, report))
-        });
-    let Some(tablet) = ready else {
+    let useful = Vec::from_iter(leaving::useful(situation, primary));
+    let wanted = raising::ackers_wanted(record);
+    let is_short = useful.len() < wanted || waits_for_absent_ackers(situation, primary);
+    let may_exchange = useful.len() == wanted
+        && record.phase == Phase::Stable
+        && situation.state.format >= format::LEAVING;
+    let is_wanted = |alias: &TabletAlias, report: &Report| {
+        let lag_ms = report.replication.as_ref().and_then(|it| it.lag_ms);
+        is_short
+            || may_exchange
+                && lag_ms.is_none_or(|it| it <= ACKER_LAG_MS)
+                && placement::is_better_acker(situation, primary, &useful, alias)
+    };
+    let ready = others.filter(|alias| {
+        situation.answer(alias).is_some_and(|report| {
+            is_wanted(alias, report) && is_level(situation, primary, source, report)
+        })
+    });
+    let rank = |it: &&TabletAlias| placement::acker_rank(situation, primary, &useful, it);
+    let Some(alias) = ready.min_by_key(rank) else {
         return Verdict::Wait;
     };
     let mut ackers = record.ackers.clone();
-    ackers.insert(tablet.alias.clone());
+    ackers.insert(alias.clone());
     let event = situation.event(
         EventKind::AckerAdded,
-        format!(
-            "{} is now an acker: it may acknowledge writes of {primary}",
-            tablet.alias
-        ),
+        format!("{alias} is now an acker: it may acknowledge writes of {primary}"),
         vec![("ackers".to_owned(), ackers.len().to_string())],
     );
     let record = ReplicaSet {
@@ -242,7 +255,19 @@ pub fn add_acker(situation: &Situation<'_>, primary: &TabletAlias) -> Verdict {
     Verdict::commit(situation, Trigger::ReplicaCaughtUp, record, event)
 }
 
-/// Whether a replica has all transactions that the primary last reported, and none that the primary lacks.
+/// Whether commits wait, and too few ackers are known to replicate, as when all were in one cell that is lost.
+fn waits_for_absent_ackers(situation: &Situation<'_>, primary: &TabletAlias) -> bool {
+    let (record, health) = (situation.record(), situation.health);
+    let may_work = |acker: &&TabletAlias| {
+        situation.answer(acker).is_some_and(receives) || health.is_yet_to_come(acker, situation.now)
+    };
+    let waits = health.get(primary).and_then(|it| it.commits_wait_since_ms);
+    waits.is_some()
+        && record.ackers.iter().filter(may_work).count() < record.durability.acks() as usize
+}
+
+/// Whether a replica has received the transactions that the primary had a moment ago, and none that the primary lacks.
+/// Its applier may be far behind: to acknowledge, it needs only its relay log.
 fn is_level(
     situation: &Situation<'_>,
     primary: &TabletAlias,
@@ -261,7 +286,6 @@ fn is_level(
             // Check `stuck` too, because a stuck applier thread looks healthy for a moment after each restart.
             && !replication.stuck
             && replication.error.is_none()
-            && replication.lag_ms.is_none_or(|lag| lag <= ACKER_LAG_MS)
     });
     let (Some(theirs), Some(own), Some(uuid)) =
         (position(source), position(report), &source.server_uuid)
@@ -269,8 +293,13 @@ fn is_level(
         return false;
     };
     let ahead = own.received.subtract(&theirs.executed);
+    // Under steady writes, the primary's newest report is usually newer than the replica's.
+    let earlier = situation
+        .health
+        .get(primary)
+        .and_then(|it| it.executed_before.as_ref());
     replicates
         && report.promised == situation.record().epoch
-        && own.received.contains(&theirs.executed)
+        && own.received.contains(earlier.unwrap_or(&theirs.executed))
         && ahead == ahead.of_server(uuid)
 }

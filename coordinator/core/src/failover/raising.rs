@@ -12,7 +12,7 @@ use vt_proto::{
     topology::{Durability, Raising, ReplicaSet},
 };
 
-use super::{Situation, Verdict, leaving::STEP_MS, table::Trigger};
+use super::{Situation, Verdict, leaving::STEP_MS, placement, table::Trigger};
 use crate::{failover::durability, health::receives};
 
 /// The target number of ackers, for the current policy or a stricter one that is pending.
@@ -33,7 +33,8 @@ pub fn raise(situation: &Situation<'_>, primary: &TabletAlias) -> Verdict {
 fn order(situation: &Situation<'_>, primary: &TabletAlias, raising: Raising) -> Verdict {
     let record = situation.record();
     let replicates = |acker: &&TabletAlias| {
-        record.durability.allows(primary, acker) && situation.answer(acker).is_some_and(receives)
+        placement::allows(situation, primary, acker)
+            && situation.answer(acker).is_some_and(receives)
     };
     let count = record.ackers.iter().filter(replicates).count();
     if count < raising.acks as usize {

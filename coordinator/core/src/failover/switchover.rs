@@ -12,6 +12,7 @@ use super::{
     candidate::{has_differing_rows, is_lonely, older},
     departure::{Departure, departure},
     engines::lacking,
+    placement,
     table::Trigger,
 };
 
@@ -29,13 +30,15 @@ pub fn approaching(candidate: &TabletAlias) -> Phase {
     }
 }
 
-/// The first acker that can take over now. Ackers whose rows differ from the primary's are skipped if another acker
+/// The best placed acker that can take over now. Ackers whose rows differ from the primary's are skipped if another acker
 /// could take over, even one that must catch up first.
 pub fn best_fit<'a>(situation: &Situation<'a>, primary: &TabletAlias) -> Option<&'a TabletAlias> {
     let ackers = || situation.record().ackers.iter();
     let is_right = |acker: &TabletAlias| !has_differing_rows(situation, acker);
     let has_choice = ackers().any(|it| is_right(it) && able(situation, primary, it).is_ok());
-    ackers().find(|it| (is_right(it) || !has_choice) && fit(situation, primary, it).is_ok())
+    let fit =
+        ackers().filter(|it| (is_right(it) || !has_choice) && fit(situation, primary, it).is_ok());
+    placement::best_primary(situation, fit)
 }
 
 /// Starts an automatic switchover to the best acker. None if no acker can take over.
@@ -121,17 +124,23 @@ fn well(
     if !situation.is_promotable(candidate) {
         return refuse("it is not a promotable tablet of this replica set");
     }
-    if !situation.record().ackers.contains(candidate) {
-        return refuse(
-            "it is not an acker, so it may lack acknowledged writes; wait until it is one",
-        );
-    }
     match departure(situation, candidate) {
         Some(Departure::Drained) => {
             return refuse("its host is drained; run `vtctl host undrain` first");
         }
+        Some(Departure::CellDrained) => {
+            return refuse("its cell is drained; run `vtctl cell undrain` first");
+        }
+        Some(Departure::CellExcluded) => {
+            return refuse("its cell is excluded; run `vtctl cell include` first");
+        }
         Some(Departure::Stopping) => return refuse("its mysqld is about to be stopped"),
         None => {}
+    }
+    if !situation.record().ackers.contains(candidate) {
+        return refuse(
+            "it is not an acker, so it may lack acknowledged writes; wait until it is one",
+        );
     }
     let Some(report) = situation.answer(candidate) else {
         return refuse("it does not answer");

@@ -47,6 +47,9 @@ impl LeaderView<'_> {
         if state.holds.contains_key(name) {
             commit.delete(state, RecordKey::Hold(name.clone()));
         }
+        if state.preferred_cells.contains_key(name) {
+            commit.delete(state, RecordKey::PreferredCell(name.clone()));
+        }
         self.stop_backups(set, &mut commit);
         let message = format!(
             "replica set {name} was deleted with its {} tablets",

@@ -16,8 +16,8 @@ use vt_proto::{
     query_rule::QueryRule,
     revocation::{Revocation, RevokedId},
     topology::{
-        Cell, Coordinator, Drain, Hold, Keyspace, ReplicaSet, SchemaChange, Shard, Tablet,
-        VschemaTable,
+        Cell, CellPolicy, Coordinator, Drain, Hold, Keyspace, PreferredCell, ReplicaSet,
+        SchemaChange, Shard, Tablet, VschemaTable,
     },
     user::User,
     wire,
@@ -67,6 +67,8 @@ macro_rules! kinds {
             Revocation(id: RevokedId), revocations, "revocation";
             WayBack(set: ReplicaSetName), ways_back, "way-back";
             QueryRule(id: u64), query_rules, "query-rule";
+            CellPolicy(cell: CellName), cell_policies, "cell-policy";
+            PreferredCell(set: ReplicaSetName), preferred_cells, "preferred-cell";
         }
     };
 }

@@ -12,8 +12,8 @@ use vt_proto::{
     query_rule::QueryRule,
     revocation::Revocation,
     topology::{
-        Cell, Coordinator, Drain, Hold, Keyspace, ReplicaSet, SchemaChange, Shard, Tablet,
-        VschemaTable,
+        Cell, CellPolicy, Coordinator, Drain, Hold, Keyspace, PreferredCell, ReplicaSet,
+        SchemaChange, Shard, Tablet, VschemaTable,
     },
     user::User,
     wire,

@@ -21,7 +21,7 @@ use vt_proto::{
         KeyspaceRoute, ReplicaRoute, ReplicaSetRoute, RoutingDelta, RoutingSnapshot, RoutingUpdate,
         RoutingVersion, ServingState, ShardRoute,
     },
-    topology::{Phase, ReplicaSet, Tablet},
+    topology::{CellPolicy, Phase, ReplicaSet, Tablet},
     wire::{AtomicCommits, BusyTablet, ServerLoad},
 };
 
@@ -71,6 +71,7 @@ pub fn snapshot(sources: Sources<'_>) -> RoutingSnapshot {
             .collect(),
         revoked: revoked(state),
         query_rules: query_rules(state),
+        cell_policies: cell_policies(state),
     }
 }
 
@@ -85,10 +86,16 @@ fn query_rules(state: &State) -> Arc<[QueryRule]> {
     rules.map(|it| it.value.clone()).collect()
 }
 
+fn cell_policies(state: &State) -> Arc<[CellPolicy]> {
+    let policies = state.cell_policies.values();
+    policies.map(|it| it.value.clone()).collect()
+}
+
 /// Adds the lists that are always sent whole, if they have changed.
 fn find_lists(state: &State, last: &RoutingSnapshot, delta: &mut RoutingDelta) {
     delta.revoked = Some(revoked(state)).filter(|it| *it != last.revoked);
     delta.query_rules = Some(query_rules(state)).filter(|it| *it != last.query_rules);
+    delta.cell_policies = Some(cell_policies(state)).filter(|it| *it != last.cell_policies);
 }
 
 fn keyspace(state: &State, name: &KeyspaceName) -> KeyspaceRoute {
@@ -345,13 +352,16 @@ impl Publisher {
                 self.tables.insert(table.clone());
             }
             RecordKey::User(user) => drop(self.users.insert(user.clone())),
-            RecordKey::Revocation(_) | RecordKey::QueryRule(_) => self.has_new_lists = true,
+            RecordKey::Revocation(_) | RecordKey::QueryRule(_) | RecordKey::CellPolicy(_) => {
+                self.has_new_lists = true
+            }
             RecordKey::Cell(_)
             | RecordKey::ReplicaSet(_)
             | RecordKey::Tablet(_)
             | RecordKey::SchemaChange(_)
             | RecordKey::Coordinator(_)
             | RecordKey::Hold(_)
+            | RecordKey::PreferredCell(_)
             | RecordKey::Follow(_)
             | RecordKey::WayBack(_)
             | RecordKey::Workflow(_)

@@ -14,7 +14,7 @@ use crate::{
 };
 
 /// The status of three coordinators, the last of which was heard from `last_ms` ago.
-fn group(stage: &Stage, last_ms: u64) -> NodeStatus {
+pub(super) fn group(stage: &Stage, last_ms: u64) -> NodeStatus {
     let member = |(id, ms)| MemberStatus {
         id,
         address: format!("c{id}:1"),

@@ -12,7 +12,7 @@ use crate::{
 };
 
 pub(super) mod backup;
-mod change;
+pub(super) mod change;
 mod status;
 
 #[derive(Debug, Subcommand)]

@@ -7,10 +7,10 @@ use std::{
 
 use clap::Subcommand;
 use serde::Serialize;
-use vt_proto::wire::{SetDurabilityRequest, SwitchoverRequest};
+use vt_proto::wire::{SetDurabilityRequest, SetPreferredCellRequest, SwitchoverRequest};
 
 use crate::{
-    client::{AdminClient, Client, request_id},
+    client::{AdminClient, Client, OnCallClient, request_id},
     failure::{Failure, Kind},
     fetch::{fetch_set, fetch_sets},
     global::Global,
@@ -95,6 +95,18 @@ pub enum Command {
         #[arg(long)]
         no_wait: bool,
     },
+    /// Set the cell in which the primary should be; `vtctl cluster balance` moves it there
+    #[command(after_help = "Example:\n  vtctl replica-set set main --prefer-cell zone1")]
+    Set {
+        /// The replica set
+        name: String,
+        /// Switchovers and failovers choose a tablet in this cell if they can
+        #[arg(long, value_name = "CELL", required_unless_present = "no_preferred_cell", value_parser = clap::builder::NonEmptyStringValueParser::new())]
+        prefer_cell: Option<String>,
+        /// Prefer no cell
+        #[arg(long, conflicts_with = "prefer_cell")]
+        no_preferred_cell: bool,
+    },
     /// Set how many replicas must acknowledge each write, and from which cells
     ///
     /// A lower number takes effect at once. A higher number takes effect as soon as that many replicas have
@@ -128,7 +140,7 @@ struct Durability {
 }
 
 #[derive(Serialize)]
-struct Switched {
+pub(super) struct Switched {
     replica_set: String,
     from: Option<String>,
     to: Option<String>,
@@ -165,6 +177,9 @@ pub async fn run(command: Command, global: &Global) -> anyhow::Result<()> {
         Command::Switchover { name, to, no_wait } => {
             switchover(&mut client, global, name, to, no_wait).await
         }
+        Command::Set {
+            name, prefer_cell, ..
+        } => prefer(&mut client, global, name, prefer_cell).await,
         Command::Durability {
             name,
             acks,
@@ -183,6 +198,33 @@ pub async fn run(command: Command, global: &Global) -> anyhow::Result<()> {
     }
 }
 
+async fn prefer(
+    client: &mut Client,
+    global: &Global,
+    name: String,
+    cell: Option<String>,
+) -> anyhow::Result<()> {
+    let request = SetPreferredCellRequest {
+        replica_set: name.clone(),
+        cell: cell.clone().unwrap_or_default(),
+        request_id: request_id(),
+    };
+    let revision = client
+        .call(request, OnCallClient::set_preferred_cell)
+        .await?
+        .revision;
+    output::print(
+        global.output,
+        &super::Written { revision },
+        |_| match &cell {
+            Some(cell) => format!(
+                "{name} prefers cell {cell}; `vtctl cluster balance` moves its primary there"
+            ),
+            None => format!("{name} prefers no cell"),
+        },
+    )
+}
+
 async fn switchover(
     client: &mut Client,
     global: &Global,
@@ -190,55 +232,13 @@ async fn switchover(
     to: Option<String>,
     no_wait: bool,
 ) -> anyhow::Result<()> {
-    let before = fetch_set(client, &name).await?;
-    let request = SwitchoverRequest {
-        replica_set: name.clone(),
-        candidate: to.unwrap_or_default(),
-        request_id: request_id(),
-    };
-    let began = Instant::now();
-    let written = client.call(request, AdminClient::switchover).await?;
     if no_wait {
-        let written = super::Written {
-            revision: written.revision,
-        };
-        return output::print(global.output, &written, |_| {
+        let (_, revision) = begin_switchover(client, &name, to).await?;
+        return output::print(global.output, &super::Written { revision }, |_| {
             format!("the switchover of {name} has started")
         });
     }
-    let deadline = began + global.timeout_or(SWITCHOVER_TIMEOUT);
-    let mut progress = Progress::quietly();
-    let after = loop {
-        let set = fetch_set(client, &name).await?;
-        match outcome(&before, &set, written.revision) {
-            SwitchoverState::Done => break set,
-            SwitchoverState::Waiting(text) => progress.step(&text),
-            SwitchoverState::TakenBack(why) => {
-                return Err(Failure::new(Kind::Refused, why)
-                    .next(format!(
-                        "`vtctl events --subject replica-set/{name}` says why"
-                    ))
-                    .into());
-            }
-        }
-        if Instant::now() >= deadline {
-            return Err(Failure::new(
-                Kind::Failed,
-                format!("timed out waiting for the switchover of {name}; it is still in progress"),
-            )
-            .next(format!("`vtctl replica-set show {name}` shows the cause"))
-            .into());
-        }
-        tokio::time::sleep(POLL_INTERVAL).await;
-    };
-    drop(progress);
-    let switched = Switched {
-        replica_set: name,
-        from: before.primary,
-        to: after.primary,
-        epoch: after.epoch,
-        duration_ms: u64::try_from(began.elapsed().as_millis()).unwrap_or(u64::MAX),
-    };
+    let switched = switch_over(client, global, &name, to).await?;
     output::print(global.output, &switched, |it| {
         let to = output::or_dash(it.to.as_ref());
         format!(
@@ -247,6 +247,62 @@ async fn switchover(
             it.epoch,
             duration_text(it.duration_ms)
         )
+    })
+}
+
+/// Returns the replica set as it was before, and the revision of the request.
+async fn begin_switchover(
+    client: &mut Client,
+    name: &str,
+    to: Option<String>,
+) -> Result<(ReplicaSet, u64), Failure> {
+    let before = fetch_set(client, name).await?;
+    let request = SwitchoverRequest {
+        replica_set: name.to_owned(),
+        candidate: to.unwrap_or_default(),
+        request_id: request_id(),
+    };
+    let written = client.call(request, AdminClient::switchover).await?;
+    Ok((before, written.revision))
+}
+
+/// Returns when the new primary accepts writes.
+pub(super) async fn switch_over(
+    client: &mut Client,
+    global: &Global,
+    name: &str,
+    to: Option<String>,
+) -> Result<Switched, Failure> {
+    let began = Instant::now();
+    let (before, revision) = begin_switchover(client, name, to).await?;
+    let deadline = began + global.timeout_or(SWITCHOVER_TIMEOUT);
+    let mut progress = Progress::quietly();
+    let after = loop {
+        let set = fetch_set(client, name).await?;
+        match outcome(&before, &set, revision) {
+            SwitchoverState::Done => break set,
+            SwitchoverState::Waiting(text) => progress.step(&text),
+            SwitchoverState::TakenBack(why) => {
+                return Err(Failure::new(Kind::Refused, why).next(format!(
+                    "`vtctl events --subject replica-set/{name}` says why"
+                )));
+            }
+        }
+        if Instant::now() >= deadline {
+            return Err(Failure::new(
+                Kind::Failed,
+                format!("timed out waiting for the switchover of {name}; it is still in progress"),
+            )
+            .next(format!("`vtctl replica-set show {name}` shows the cause")));
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
+    };
+    Ok(Switched {
+        replica_set: name.to_owned(),
+        from: before.primary,
+        to: after.primary,
+        epoch: after.epoch,
+        duration_ms: u64::try_from(began.elapsed().as_millis()).unwrap_or(u64::MAX),
     })
 }
 

@@ -226,6 +226,8 @@ fn key_text(key: Option<Key>) -> String {
         Some(Key::WayBack(set)) => format!("way-back/{set}"),
         Some(Key::Revocation(id)) => format!("revocation/{id}"),
         Some(Key::QueryRule(id)) => format!("query-rule/{id}"),
+        Some(Key::CellPolicy(cell)) => format!("cell-policy/{cell}"),
+        Some(Key::PreferredCell(set)) => format!("preferred-cell/{set}"),
         Some(Key::Follow(set)) => format!("follow/{set}"),
         Some(Key::User(name)) => format!("user/{name}"),
         Some(Key::Store(name)) => format!("store/{name}"),

@@ -18,8 +18,10 @@ use crate::{
 pub const SETTINGS_FILE: &str = "vtctl.toml";
 /// The maximum number of members of one kind: each takes 10 ports out of a block of 100.
 pub const MEMBERS_MAX: u16 = 9;
-/// The names of a local cluster's second, third and fourth replica sets.
-const FURTHER_SETS: [&str; 3] = ["second", "third", "fourth"];
+/// The tablets after the first `MEMBERS_MAX` take ports between those of the others.
+const ALL_TABLETS_MAX: u16 = 2 * MEMBERS_MAX;
+/// The names of a local cluster's replica sets after the first.
+const FURTHER_SETS: [&str; 5] = ["second", "third", "fourth", "fifth", "sixth"];
 /// Two tablets are needed, because a replica must acknowledge each write.
 pub const TABLETS_MIN: u16 = 2;
 /// All ports of a local cluster lie within this distance above its base port.
@@ -39,7 +41,8 @@ pub const USER: &str = "app";
 pub const PORTS_HELP: &str = "\
 Ports, with B = --base-port and n counting from 0:
   coordinator n  B+100+10n gRPC, +1 status page and metrics
-  tablet n       B+201+10n status page and metrics, B+206+10n mysqld, B+306+10n router";
+  tablet n       B+201+10n status page and metrics, B+206+10n mysqld, B+306+10n router
+  tablet 9+n     those of tablet n, +2";
 
 /// The options with which the local cluster was created.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -53,6 +56,7 @@ pub struct Settings {
     pub replica_set: String,
     #[serde(default = "one", skip_serializing_if = "is_one")]
     pub replica_sets: u16,
+    /// One cell, or several with commas between them.
     pub cell: String,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub mysql_prefix: Option<PathBuf>,
@@ -232,12 +236,12 @@ impl Cluster {
             );
         }
         if !(1..=1 + FURTHER_SETS.len() as u16).contains(&settings.replica_sets)
-            || settings.all_tablets() > MEMBERS_MAX
+            || settings.all_tablets() > ALL_TABLETS_MAX
         {
             let (sets, each) = (settings.replica_sets, settings.tablets);
             return refuse(
                 format!("a local cluster cannot have {sets} replica sets of {each} tablets"),
-                "use up to 4 replica sets with up to 9 tablets in all: --tablets is how many each has",
+                "use up to 6 replica sets with up to 18 tablets in all: --tablets is how many each has",
             );
         }
         if settings.base_port < 1024 || settings.base_port > u16::MAX - PORT_SPAN {
@@ -246,15 +250,16 @@ impl Cluster {
                 "use a base port from 1024 to 65135",
             );
         }
-        settings
-            .cell
-            .parse::<vt_proto::ids::CellName>()
-            .map_err(|error| Failure::new(Kind::Usage, error))?;
+        for cell in settings.cell.split(',') {
+            cell.parse::<vt_proto::ids::CellName>()
+                .map_err(|error| Failure::new(Kind::Usage, error))?;
+        }
         settings
             .replica_set
             .parse::<vt_proto::ids::ReplicaSetName>()
             .map_err(|error| Failure::new(Kind::Usage, error))?;
-        let longest = self.data_dir(&self.alias(settings.all_tablets() - 1));
+        let aliases = (0..settings.all_tablets()).map(|it| self.alias(it));
+        let longest = self.data_dir(&aliases.max_by_key(String::len).unwrap_or_default());
         if longest.as_os_str().len() > DATA_PATH_LENGTH_MAX {
             let what = format!(
                 "{} is too long for the path of a Unix socket",
@@ -294,7 +299,8 @@ impl Cluster {
     pub fn agents(&self) -> impl Iterator<Item = Member> + '_ {
         (0..self.settings.all_tablets()).map(|index| {
             let alias = self.alias(index);
-            let base = self.settings.base_port + 10 * index;
+            let base =
+                self.settings.base_port + 10 * (index % MEMBERS_MAX) + 2 * (index / MEMBERS_MAX);
             Member {
                 name: format!("agent-{alias}"),
                 kind: MemberKind::Agent {
@@ -324,7 +330,13 @@ impl Cluster {
     }
 
     fn alias(&self, index: u16) -> String {
-        format!("{}-{}", self.settings.cell, UID_FIRST + u32::from(index))
+        let mut cells = self.settings.cell.split(',').cycle();
+        let cell = cells.nth(usize::from(index % self.settings.tablets));
+        format!(
+            "{}-{}",
+            cell.unwrap_or_default(),
+            UID_FIRST + u32::from(index)
+        )
     }
 
     /// The data directory of a member: `name` is a tablet's alias or a coordinator's name.
@@ -430,6 +442,7 @@ pub mod tests {
     fn ports_are_unique_and_within_the_port_span() {
         let mut cluster = cluster(Path::new("/c"));
         cluster.settings.tablets = MEMBERS_MAX;
+        cluster.settings.replica_sets = 2;
         cluster.settings.coordinators = 5;
         let mut all = BTreeSet::new();
         for member in cluster.members() {
@@ -445,7 +458,7 @@ pub mod tests {
             all.iter()
                 .all(|port| (15000..15000 + PORT_SPAN).contains(port))
         );
-        assert_eq!(all.len(), 5 * 2 + 9 * 3);
+        assert_eq!(all.len(), 5 * 2 + 18 * 3);
         assert_eq!(cluster.coordinator_addresses()[1], "127.0.0.1:15110");
     }
 
@@ -454,7 +467,7 @@ pub mod tests {
         type Break = fn(&mut Cluster);
         let cases: [(&str, Break); 8] = [
             ("3 replica sets", |c| {
-                c.settings.tablets = 4;
+                c.settings.tablets = 7;
                 c.settings.replica_sets = 3;
             }),
             ("majority", |c| c.settings.coordinators = 2),

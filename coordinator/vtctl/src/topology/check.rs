@@ -72,6 +72,19 @@ pub fn check(topology: &Topology) -> Vec<Mistake> {
             );
         }
     }
+    let policies = topology
+        .cell_policies
+        .iter()
+        .map(|it| ("cell_policies", &it.cell));
+    let preferred = topology
+        .preferred_cells
+        .iter()
+        .map(|it| ("preferred_cells", &it.cell));
+    for (path, cell) in policies.chain(preferred) {
+        if !topology.cells.contains_key(cell) {
+            checker.add(path, format!("there is no cell '{cell}'"));
+        }
+    }
     checker.addresses();
     checker.mistakes.sort();
     checker.mistakes

@@ -38,6 +38,8 @@ pub struct ReplicaSet {
     pub follows: Option<Follows>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub way_back: Option<WayBack>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub preferred_cell: Option<String>,
 }
 
 /// The old server of a migration, which replicates from the replica set after the cutover.
@@ -157,6 +159,7 @@ impl From<wire::ReplicaSetView> for ReplicaSet {
         Self {
             follows,
             way_back: view.way_back.map(WayBack::of),
+            preferred_cell: unless_empty(view.preferred_cell),
             name: set.name,
             epoch: set.epoch,
             phase,
@@ -234,13 +237,11 @@ fn durability(set: &wire::ReplicaSet) -> String {
     let mut text = format!("semi-sync, {} ack{plural}", policy.acks);
     if policy.cross_cell {
         text.push_str(" from other cells");
-        let cell = |alias: &str| alias.rsplit_once('-').map(|(cell, _)| cell.to_owned());
-        let own = cell(&set.primary);
         let near: Vec<&str> = set
             .ackers
             .iter()
             .map(String::as_str)
-            .filter(|acker| own.is_some() && cell(acker) == own)
+            .filter(|acker| tablet::cell_of(acker) == tablet::cell_of(&set.primary))
             .collect();
         if !near.is_empty() {
             text.push_str(&format!(
@@ -329,6 +330,7 @@ impl ReplicaSet {
             ("ackers", or_dash(Some(self.ackers.join(", ")))),
             ("epoch starts at", short_gtid(&self.start_gtid)),
         ];
+        items.extend(self.preferred_cell.clone().map(|it| ("preferred cell", it)));
         items.extend(self.follows.iter().flat_map(|it| it.items(&self.name)));
         items.extend(self.way_back.iter().flat_map(WayBack::items));
         if let Some(blocked) = &self.blocked {

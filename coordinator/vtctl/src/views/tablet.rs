@@ -10,6 +10,11 @@ mod table;
 
 pub use table::{short_gtid, table, table_across_sets};
 
+/// The cell in a tablet's alias.
+pub fn cell_of(alias: &str) -> &str {
+    alias.rsplit_once('-').map_or(alias, |(cell, _)| cell)
+}
+
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Tablet {
     pub alias: String,

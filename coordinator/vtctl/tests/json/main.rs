@@ -20,6 +20,7 @@ const COMMANDS: &[&str] = &[
     "archive status",
     "backup list",
     "backup status",
+    "cell list",
     "certificate list",
     "cluster show",
     "console revoked",

@@ -56,6 +56,19 @@ pub enum Kind {
     CutFromTablets {
         host: usize,
     },
+    /// The hosts of a cell and its coordinator reach only each other.
+    IsolateCell {
+        cell: usize,
+    },
+    /// An operator drains a cell, or excludes it, until the fault ends.
+    CloseCell {
+        cell: usize,
+        excludes: bool,
+    },
+    /// An operator prefers a cell for the primary.
+    PreferCell {
+        cell: usize,
+    },
     /// Cuts the link between two nodes in one direction.
     CutOneWay {
         from: usize,
@@ -158,7 +171,12 @@ pub enum Focus {
     Slow,
     /// Clients whose locks block every applier, and primaries that die or hand over meanwhile.
     Readers,
+    /// The tablets are in three cells, which are cut off, lose power, or are drained or excluded.
+    Cells,
 }
+
+/// With [`Focus::Cells`], host and coordinator n are in cell n modulo this.
+pub const CELLS: usize = 3;
 
 impl Focus {
     fn weights(self, random: &mut Random) -> Vec<u64> {
@@ -175,6 +193,8 @@ impl Focus {
             Focus::Policy => &[0, 1, 4, 7, 8, 13, 14, 16],
             Focus::Broken => &[0, 2, 14],
             Focus::Readers => &[1, 14, 16],
+            Focus::Cells if random.chance(50) => &[],
+            Focus::Cells => &[1, 6, 9, 13, 14, 16],
             Focus::Strangers if random.chance(50) => &[],
             Focus::Strangers => &[0, 2, 7, 14, 16],
             // No power loss: with a reinstalled host too, both copies of an acknowledged write could be lost.
@@ -244,6 +264,7 @@ pub fn beside(seed: u64, focus: Focus, hosts: usize, members: usize) -> Vec<Faul
     faults.extend(reinstallation(&mut random("reinstallation"), focus, hosts));
     faults.extend(slowness(&mut random("slowness"), focus, hosts));
     faults.extend(readers(&mut random("readers"), focus));
+    faults.extend(cells(&mut random("cells"), focus, hosts));
     faults
 }
 
@@ -415,6 +436,40 @@ fn readers(random: &mut Random, focus: Focus) -> Vec<Fault> {
         fault(at_ms, Kind::IdleReaders),
         fault(at_ms + random.between(100, 8_000), Kind::KillPrimary),
     ]
+}
+
+/// Faults of whole cells, and what operators do about them. Some last longer than it takes to replace an acker.
+fn cells(random: &mut Random, focus: Focus, hosts: usize) -> Vec<Fault> {
+    let mut faults = Vec::new();
+    let mut at_ms = FIRST_MS + random.between(0, 4_000);
+    while focus == Focus::Cells && at_ms < FAULTS_END_MS {
+        let cell = random.between(0, CELLS as u64 - 1) as usize;
+        let longest_ms = *random.pick(&[1_500, 8_000, 25_000]);
+        let lasts_ms = random.between(longest_ms / 2, longest_ms);
+        let fault = |kind| Fault {
+            at_ms,
+            lasts_ms,
+            kind,
+        };
+        match random.between(0, 5) {
+            0 | 1 => faults.push(fault(Kind::IsolateCell { cell })),
+            2 => {
+                faults.extend(
+                    (cell..hosts)
+                        .step_by(CELLS)
+                        .map(|host| fault(Kind::Reboot { host })),
+                );
+                faults.push(fault(Kind::KillCoordinator { member: cell }));
+            }
+            3 => faults.push(fault(Kind::PreferCell { cell })),
+            draw => faults.push(fault(Kind::CloseCell {
+                cell,
+                excludes: draw == 5,
+            })),
+        }
+        at_ms += random.between(100, 10_000);
+    }
+    faults
 }
 
 /// A few changes of the durability policy in each run.

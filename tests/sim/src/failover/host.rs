@@ -95,6 +95,12 @@ pub struct Host {
 }
 
 impl Host {
+    pub(super) fn wake_mysqld(&mut self) {
+        if matches!(self.life, Life::Hung { .. }) {
+            self.life = Life::Up;
+        }
+    }
+
     /// A host with an initialised data directory, whose mysqld has not been started yet.
     pub fn new(index: usize, tablet: Tablet) -> Self {
         Self {

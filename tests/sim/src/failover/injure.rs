@@ -10,13 +10,13 @@ use vt_proto::{report::ThreadState, topology::Phase};
 
 use super::{
     coordinators::MEMBERS,
-    faults::{Fault, Kind},
+    faults::{CELLS, Fault, Kind},
     host::Life,
     mysqld::{Replication, Transaction, What},
     network::Node,
     sabotage::Sabotage,
     sharded,
-    world::{SimEvent, World, node},
+    world::{SimEvent, World, cell_name, node},
 };
 use crate::check::acked_writes::STRANGERS;
 use vt_agent_core::Action;
@@ -90,6 +90,7 @@ impl World {
             }
             Kind::WriteOnReplica { host } => self.write_on_replica(*host),
             Kind::IsolateHost { .. }
+            | Kind::IsolateCell { .. }
             | Kind::CutFromCoordinators { .. }
             | Kind::CutFromTablets { .. }
             | Kind::CutOneWay { .. }
@@ -116,17 +117,38 @@ impl World {
                     self.kill_coordinator(leader);
                 }
             }
+            Kind::BadDisk { .. } | Kind::Saturate { .. } => {}
+            request => self.operate(request),
+        }
+    }
+
+    /// The faults that are requests of an operator.
+    fn operate(&mut self, kind: &Kind) {
+        match kind {
+            Kind::CloseCell { cell, excludes } => self.ask_cell(*cell, *excludes, true),
+            Kind::PreferCell { cell } => {
+                let (set, cell) = (self.set.clone(), cell_name(*cell));
+                self.ask("preference", |core, id, now| {
+                    intent::cells::prefer(
+                        core.state(),
+                        core.members(),
+                        (&set, Some(&cell)),
+                        id,
+                        now,
+                    )
+                });
+            }
             Kind::Switchover { to } => self.ask_switchover(*to),
             Kind::Policy { acks, cross_cell } => self.ask_policy(*acks, *cross_cell),
             Kind::CreateKeyspace { number } => self.ask_keyspace(*number),
             Kind::DeleteTablet { host } => self.ask_deletion(*host),
-            Kind::BadDisk { .. } | Kind::Saturate { .. } => {}
+            other => unreachable!("{other:?} is not a request"),
         }
     }
 
     fn cut_links(&self, kind: &Kind) -> Vec<(Node, Node)> {
         let nodes = MEMBERS + self.hosts.len();
-        let both = |one: Node, others: &mut dyn Iterator<Item = Node>| {
+        let both = |one: Node, others: &mut dyn Iterator<Item = Node>| -> Vec<(Node, Node)> {
             others
                 .filter(|other| *other != one)
                 .flat_map(|other| [(one, other), (other, one)])
@@ -137,6 +159,12 @@ impl World {
             Kind::CutFromCoordinators { host } => both(node(*host), &mut (0..MEMBERS)),
             Kind::CutFromTablets { host } => both(node(*host), &mut (MEMBERS..nodes)),
             Kind::IsolateCoordinator { member } => both(*member, &mut (0..nodes)),
+            Kind::IsolateCell { cell } => {
+                let is_inside = |it: &Node| it.checked_sub(MEMBERS).unwrap_or(*it) % CELLS == *cell;
+                let outside = || (0..nodes).filter(|it| !is_inside(it));
+                let inside = (0..nodes).filter(is_inside);
+                inside.flat_map(|it| both(it, &mut outside())).collect()
+            }
             Kind::CutOneWay { from, to } => vec![(*from, *to)],
             _ => Vec::new(),
         }
@@ -251,6 +279,18 @@ impl World {
         });
     }
 
+    fn ask_cell(&mut self, cell: usize, excludes: bool, is_on: bool) {
+        let request = intent::cells::Request {
+            is_drained: (!excludes).then_some(is_on),
+            is_excluded: excludes.then_some(is_on),
+            coordinators: None,
+        };
+        self.ask("cell", |core, id, now| {
+            let change = (&cell_name(cell), &request);
+            intent::cells::change(core.state(), core.members(), change, id, now)
+        });
+    }
+
     fn ask_deletion(&mut self, host: usize) {
         let alias = self.hosts[host].tablet.alias.clone();
         self.ask("deletion", |core, request, now| {
@@ -308,9 +348,10 @@ impl World {
                 let wait_ms = self.random.between(200, 500);
                 self.after(wait_ms, SimEvent::AgentStart { host: *host });
             }
-            Kind::HangMysqld { host } => self.wake_mysqld(*host),
+            Kind::HangMysqld { host } => self.hosts[*host].wake_mysqld(),
             Kind::StallApplier { host } => self.hosts[*host].applier_stalled = false,
             Kind::BadDisk { .. } | Kind::Saturate { .. } => self.suffering_ends(index),
+            Kind::CloseCell { cell, excludes } => self.ask_cell(*cell, *excludes, false),
             Kind::KillCoordinator { member } => self.start_coordinator(*member),
             Kind::KillLeader => {
                 for member in 0..MEMBERS {
@@ -325,12 +366,6 @@ impl World {
         }
     }
 
-    fn wake_mysqld(&mut self, host: usize) {
-        if matches!(self.hosts[host].life, Life::Hung { .. }) {
-            self.hosts[host].life = Life::Up;
-        }
-    }
-
     /// Ends all faults: every link, host and coordinator is healthy from now on.
     pub(super) fn heal(&mut self) {
         self.note(|| "HEAL".to_owned());
@@ -342,7 +377,7 @@ impl World {
             state.paused_until_ms = state.paused_until_ms.min(self.now_ms);
         }
         for host in 0..self.hosts.len() {
-            self.wake_mysqld(host);
+            self.hosts[host].wake_mysqld();
             self.relieve(host);
             let state = &mut self.hosts[host];
             state.paused_until_ms = state.paused_until_ms.min(self.now_ms);

@@ -16,7 +16,7 @@ use vt_coordinator_core::{
 use vt_proto::{
     desired::Desired,
     epoch::{Epoch, Incarnation, Revision},
-    ids::{ReplicaSetName, TabletAlias},
+    ids::{CellName, ReplicaSetName, TabletAlias},
     report::Report,
     routing::{RoutingSnapshot, RoutingUpdate},
     topology::{Durability, Endpoint, Tablet, TabletKind},
@@ -26,7 +26,7 @@ use super::{
     FAULTS_END_MS, LIVENESS_MS,
     coordinators::{Log, MEMBERS, Member},
     disk,
-    faults::{Fault, Focus, Kind, beside, schedule},
+    faults::{CELLS, Fault, Focus, Kind, beside, schedule},
     host::Host,
     mysqld::{Transaction, What},
     network::{Network, Node},
@@ -200,7 +200,14 @@ pub(super) fn run(plan: &Plan) -> RunResult<Seen> {
 /// Creates the hosts. The last one is an rdonly tablet if the plan asks for one.
 fn hosts(plan: &Plan, count: usize, set: &ReplicaSetName) -> Vec<Host> {
     let mut hosts: Vec<Host> = (0..count)
-        .map(|index| Host::new(index, tablet(index, set)))
+        .map(|index| {
+            let mut tablet = tablet(index, set);
+            if plan.focus == Focus::Cells {
+                let alias = format!("{}-{}", cell_name(index % CELLS), 100 + index);
+                tablet.alias = alias.parse().expect("an alias");
+            }
+            Host::new(index, tablet)
+        })
         .collect();
     if plan.read_only {
         hosts[count - 1].tablet.kind = TabletKind::Rdonly;
@@ -533,6 +540,10 @@ impl World {
             self.check(result);
         }
     }
+}
+
+pub(super) fn cell_name(cell: usize) -> CellName {
+    format!("zone{}", 1 + cell).parse().expect("a cell")
 }
 
 pub(super) fn tablet(index: usize, set: &ReplicaSetName) -> Tablet {

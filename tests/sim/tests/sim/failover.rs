@@ -122,6 +122,11 @@ fn an_unreachable_host_is_barred_from_replicating_and_removed_from_the_semi_sync
     assert!(locked_out >= 5, "{locked_out} ackers were locked out");
 }
 
+#[test]
+fn no_acknowledged_write_is_lost_when_whole_cells_fail_or_are_drained_or_excluded() {
+    SEEDS.hold(1, with(Focus::Cells));
+}
+
 /// A deleted tablet acknowledges nothing, although its mysqld keeps running. It rejoins as a new tablet.
 #[test]
 fn a_deleted_tablet_sends_no_semi_sync_acknowledgements() {

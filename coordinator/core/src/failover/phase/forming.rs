@@ -14,6 +14,7 @@ use crate::failover::durability::ackers_wanted;
 use crate::failover::{
     Situation, Verdict,
     candidate::{position, writer_to_be},
+    placement,
     table::Trigger,
 };
 use crate::log::moves::cloning_into;
@@ -59,11 +60,19 @@ pub fn forming(situation: &Situation<'_>) -> Verdict {
             acks + 1
         ));
     }
+    let is_served = running.iter().any(|(_, report)| report.serving.is_some());
+    let is_included =
+        |(alias, _): &&(&TabletAlias, _)| !placement::is_in_excluded_cell(state, alias);
+    if !is_served && running.iter().filter(is_included).count() < acks as usize + 1 {
+        return Verdict::Blocked(format!(
+            "{} tablets outside excluded cells are needed to choose the first primary: start more agents, or run `vtctl cell include`",
+            acks + 1
+        ));
+    }
     if running.len() < ENOUGH_TABLETS && !is_settled(situation, SETTLE_MS) {
         return Verdict::Wait;
     }
     let has_followed = |(_, report): &(_, &Report)| report.promised > Epoch::ZERO;
-    let is_served = running.iter().any(|(_, report)| report.serving.is_some());
     if running.iter().any(has_followed) && !is_served && !is_settled(situation, KNOWN_SETTLE_MS) {
         return Verdict::Blocked(
             "waiting a moment for these tablets' previous primary to report".to_owned(),
@@ -118,8 +127,9 @@ fn choose(
         .iter()
         .filter(|(_, report)| report.serving.is_some())
         .max_by_key(|(_, report)| report.serving);
-    let able = serving.or_else(|| running.iter().find(|(_, report)| has_all(report)));
-    let Some((primary, _)) = able else {
+    let able = running.iter().filter(|(_, report)| has_all(report));
+    let best = placement::best_primary(situation, able.map(|it| it.0));
+    let Some(primary) = serving.map(|it| it.0).or(best) else {
         return Verdict::Blocked(format!("no tablet has applied {maximum} yet"));
     };
     let promised = running.iter().map(|(_, report)| report.promised).max();
@@ -127,22 +137,21 @@ fn choose(
         .unwrap_or_default()
         .max(situation.record().epoch)
         .next();
+    let mut ackers = Vec::from_iter(running.iter().map(|it| it.0).filter(|it| *it != primary));
+    // If a primary already serves, any tablet may be acknowledging its writes, so all of them become ackers.
+    if serving.is_none() {
+        ackers.retain(|it| !placement::is_in_excluded_cell(situation.state, it));
+        while ackers.len() > ackers_max {
+            let worst = placement::worst_acker(situation, primary, &ackers);
+            ackers.retain(|it| Some(*it) != worst);
+        }
+    }
     let record = ReplicaSet {
         history: kept_up_to(situation.record(), &maximum),
         epoch,
         phase: Phase::Establishing,
-        primary: Some((*primary).clone()),
-        ackers: running
-            .iter()
-            .map(|(alias, _)| (*alias).clone())
-            .filter(|alias| alias != *primary)
-            // If a primary already serves, any tablet may be acknowledging its writes, so all of them become ackers.
-            .take(if serving.is_some() {
-                running.len()
-            } else {
-                ackers_max
-            })
-            .collect(),
+        primary: Some(primary.clone()),
+        ackers: ackers.into_iter().cloned().collect(),
         start_gtid: maximum.clone(),
         writer: writer_to_be(situation, primary),
         ..situation.record().clone()

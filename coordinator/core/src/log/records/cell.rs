@@ -1,8 +1,12 @@
-//! The record of a cell (a failure zone). It refers to no other record; tablets refer to it.
+//! The record of a cell (a failure zone), to which tablets refer, and the records of what operators say about cells.
 
-use vt_proto::{ids::CellName, topology::Cell, wire};
+use vt_proto::{
+    ids::{CellName, ReplicaSetName},
+    topology::{Cell, CellPolicy, PreferredCell},
+    wire,
+};
 
-use super::{Concerns, Record};
+use super::{Concerns, Record, RecordKey};
 use crate::log::format;
 
 impl Record for Cell {
@@ -14,5 +18,34 @@ impl Record for Cell {
 
     fn concerns(&self) -> Concerns<'_> {
         Concerns::NoSet
+    }
+}
+
+impl Record for CellPolicy {
+    type Key = CellName;
+    type Wire = wire::CellPolicy;
+    const NOUN: &'static str = "cell policy";
+    const FORMAT: u32 = format::CELLS;
+    const WRITTEN_BY: Option<&'static str> = Some("`vtctl cell`");
+
+    /// No desired state depends on it, and each replica set is looked at within a second anyway.
+    fn concerns(&self) -> Concerns<'_> {
+        Concerns::NoSet
+    }
+
+    fn holds(&self, _format: u32) -> Vec<RecordKey> {
+        vec![RecordKey::Cell(self.cell.clone())]
+    }
+}
+
+impl Record for PreferredCell {
+    type Key = ReplicaSetName;
+    type Wire = wire::PreferredCell;
+    const NOUN: &'static str = "preferred cell";
+    const FORMAT: u32 = format::CELLS;
+    const WRITTEN_BY: Option<&'static str> = Some("`vtctl replica-set set`");
+
+    fn concerns(&self) -> Concerns<'_> {
+        Concerns::Set(&self.set)
     }
 }

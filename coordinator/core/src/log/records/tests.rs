@@ -53,6 +53,11 @@ fn topology_record_keys_are_displayed_as_kind_and_name() {
         ),
         (RecordKey::WayBack("a".parse().unwrap()), "way-back/a"),
         (RecordKey::QueryRule(5), "query-rule/5"),
+        (RecordKey::CellPolicy("a".parse().unwrap()), "cell-policy/a"),
+        (
+            RecordKey::PreferredCell("a".parse().unwrap()),
+            "preferred-cell/a",
+        ),
     ];
     assert_eq!(cases.len(), RecordKind::ALL.len(), "every kind");
     for ((key, shown), kind) in cases.into_iter().zip(RecordKind::ALL) {

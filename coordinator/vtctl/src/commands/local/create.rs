@@ -29,10 +29,10 @@ pub struct Arguments {
     /// The name of the first replica set [default: main]
     #[arg(long)]
     pub replica_set: Option<String>,
-    /// How many replica sets: further ones are called second, third and fourth; a higher number adds some to a cluster [default: 1]
+    /// How many replica sets: further ones are called second, third and so on; a higher number adds some to a cluster [default: 1]
     #[arg(long)]
     pub replica_sets: Option<u16>,
-    /// The cell (failure zone) of the tablets [default: zone1]
+    /// The cell (failure zone) of the tablets; with a list such as a,b,c the tablets of each replica set take them in turn [default: zone1]
     #[arg(long)]
     pub cell: Option<String>,
     /// The directory that has bin/mysqld or sbin/mysqld [default: VT_MYSQL_PREFIX, ~/.cache/vitrail/mysql, PATH, /usr/sbin]
