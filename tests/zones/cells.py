@@ -174,7 +174,7 @@ def reads_spill_over_to_another_cell_and_leave_a_drained_one(stage: Stage) -> No
 def no_primary_moves_to_an_excluded_cell(stage: Stage) -> None:
     cluster = prepare(stage)
     stage.callback(cluster.vtctl, "cell", "include", "c")
-    with writes(stage, "exclusion and two failovers", "a", (OUTCOME_UNKNOWN, 9004)):
+    with writes(stage, "exclusion and two failovers", "a", (OUTCOME_UNKNOWN,)):
         shown = cluster.vtctl("cell", "exclude", "c")
         equal((shown[2]["primaries"], shown[2]["ackers"]), (0, 0), "the primaries and ackers in the excluded cell")
         contains(cluster.findings(), "cell-cannot-be-lost", "cell a cannot be lost", "cell b cannot be lost")
