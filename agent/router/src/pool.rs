@@ -201,7 +201,9 @@ impl Pool {
             collation: bucket.key.collation,
             schema: schema.cloned(),
         };
-        connect(options, &self.access, slot).await
+        let mut connection = connect(options, &self.access, slot).await?;
+        connection.limit_life(self.limits.life);
+        Ok(connection)
     }
 
     /// How many of the connections to a server are in use, and how many sessions wait for one.
@@ -225,7 +227,7 @@ impl Pool {
             && bucket.has_login_of(&connection)
             && connection.deferred.statements.is_empty()
             && !connection.slot.limit().is_exceeded();
-        if !is_fit || !connection.is_at_boundary() || connection.is_old(self.limits.life, now) {
+        if !is_fit || !connection.is_at_boundary() || connection.is_old(now) {
             return;
         }
         connection.share = None;
@@ -276,7 +278,7 @@ impl Pool {
         let mut stale = Vec::new();
         self.buckets.borrow_mut().retain(|_, bucket| {
             stale.extend(bucket.take_stale(now, self.limits.idle));
-            stale.extend(bucket.take_old(now, self.limits.life));
+            stale.extend(bucket.take_old(now));
             // Keep a bucket that sessions still hold, or they would return connections to an unreachable one.
             Rc::strong_count(bucket) > 1 || !bucket.is_empty()
         });

@@ -354,6 +354,7 @@ impl Channel {
     }
 
     /// Returns the input buffer to the thread's pool if it is empty.
+    #[inline]
     pub fn rest(&mut self) {
         if self.input.is_empty() {
             give_back(std::mem::take(&mut self.input));

@@ -202,10 +202,15 @@ impl Bucket {
         let index = of(Some(session))
             .or_else(|| of(None))
             .or(is_full.then_some(0))?;
-        accepted(idle.get_mut(index)?).then(|| {
-            self.count_idle(-1);
-            idle.remove(index)
-        })
+        if !accepted(idle.get_mut(index)?) {
+            return None;
+        }
+        self.count_idle(-1);
+        // It is usually the last one, and `remove` would call `memmove` even then.
+        if index + 1 == idle.len() {
+            return idle.pop();
+        }
+        Some(idle.remove(index))
     }
 
     fn take_last(&self, wanted: impl Fn(&Connection) -> bool) -> Option<Box<Connection>> {
@@ -235,14 +240,10 @@ impl Bucket {
         Vec::from_iter(idle.drain(..fresh)).into_iter()
     }
 
-    /// Removes the connections that are older than `life`, for the caller to drop.
-    pub fn take_old(
-        &self,
-        now: Instant,
-        life: Duration,
-    ) -> impl Iterator<Item = Box<Connection>> + use<> {
+    /// Removes the connections that have reached the end of their life, for the caller to drop.
+    pub fn take_old(&self, now: Instant) -> impl Iterator<Item = Box<Connection>> + use<> {
         let mut idle = self.idle.borrow_mut();
-        let old: Vec<_> = idle.extract_if(.., |it| it.is_old(life, now)).collect();
+        let old: Vec<_> = idle.extract_if(.., |it| it.is_old(now)).collect();
         self.count_idle(-(old.len() as isize));
         old.into_iter()
     }

@@ -97,6 +97,7 @@ pub struct Connection {
     pub outstanding: Vec<u8>,
     pub deferred: Deferred,
     pub opened: Instant,
+    expires: Option<Instant>,
     pub last_used: Instant,
     pub slot: Slot,
     /// While it is checked out: its slot in the keyspace's share of the pool.
@@ -164,6 +165,7 @@ impl Connection {
             outstanding: Vec::new(),
             deferred: Deferred::default(),
             opened: Instant::now(),
+            expires: None,
             last_used: Instant::now(),
             slot,
             share: None,
@@ -231,11 +233,16 @@ impl Connection {
         }
     }
 
-    /// Whether the connection is older than `life`, less up to 25% so that connections do not all expire at once.
-    #[must_use]
-    pub fn is_old(&self, life: Duration, now: Instant) -> bool {
+    /// Lets the connection live for `life`, less up to 25% so that connections do not all expire at once.
+    pub(super) fn limit_life(&mut self, life: Duration) {
         let less = life / 64 * (self.number % 16);
-        now - self.opened > life - less
+        self.expires = self.opened.checked_add(life - less);
+    }
+
+    #[inline]
+    #[must_use]
+    pub fn is_old(&self, now: Instant) -> bool {
+        self.expires.is_some_and(|it| now > it)
     }
 
     /// Records an access-denied error. MySQL reads privileges at login, which may have been before a GRANT.

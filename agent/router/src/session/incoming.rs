@@ -17,6 +17,7 @@ pub(crate) struct Incoming {
 }
 
 impl Incoming {
+    #[inline]
     pub fn new(wire: Vec<u8>, reply_sequence: u8) -> Self {
         let is_single = wire.len() < HEADER_LENGTH + packet::PAYLOAD_LENGTH_MAX;
         Self {
@@ -66,8 +67,9 @@ impl Incoming {
     }
 
     /// Returns the command's buffers to the thread's pool.
-    pub(super) fn finish(self) {
-        give_back(self.wire);
-        self.original.into_iter().for_each(give_back);
+    #[inline]
+    pub(super) fn finish(&mut self) {
+        give_back(std::mem::take(&mut self.wire));
+        self.original.take().into_iter().for_each(give_back);
     }
 }

@@ -156,6 +156,7 @@ impl Session {
         keep_types(statement, incoming.payload(), capabilities)?;
         let keeps_other_length = statement.types.len() != types_length;
         let mut request = execution_of(statement, id, flags);
+        request.schemas.clone_from(&statement.schemas);
         let (needs, parent) = (statement.needs, statement.parent.take());
         let is_read_anew = statement.lex != self.state.common.lex;
         // An execution with long data cannot be planned again, because that data is dropped when it ends.
@@ -359,6 +360,7 @@ fn was_myisam(statement: &Prepared) -> bool {
 }
 
 /// Builds the request for an execution, without its packets.
+#[inline]
 pub(super) fn execution_of(statement: &Prepared, id: u32, flags: u8) -> Request {
     let mut request = Request::new(Vec::new(), Answer::Results);
     request.is_read_only = statement.is_read_only && flags & !PARAMETER_COUNT_AVAILABLE == 0;
@@ -366,7 +368,6 @@ pub(super) fn execution_of(statement: &Prepared, id: u32, flags: u8) -> Request 
     request.untracked = statement.untracked;
     request.visibility = statement.visibility;
     request.may_write = statement.may_write;
-    request.schemas.clone_from(&statement.schemas);
     request.ends_transaction = statement.ends_transaction;
     request.only_ends = statement.ends_transaction.is_some();
     request.digest = statement.digest;

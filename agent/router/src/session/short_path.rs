@@ -52,9 +52,8 @@ pub(super) struct Statement {
     pub kind: QueryKind,
 }
 
-/// A statement that was sent, and waits for its answer.
+/// Where the statement was sent, whose answer is awaited.
 struct Running {
-    statement: Statement,
     lease: Lease,
     started: Instant,
     was_unused: bool,
@@ -65,6 +64,8 @@ pub(super) struct ShortPath {
     known: Rc<KnownStatements>,
     /// The statements known for the session's user, database and settings. The full path may change all of these.
     scope: Option<Rc<Scope>>,
+    /// It stays here from its admission to its end, because it is large, and each move copies it.
+    statement: Option<Statement>,
     running: Option<Running>,
     alarm: Option<Pin<Box<Sleep>>>,
     /// The `wait_timeout` that the session has set, and the time at which it expires.
@@ -76,6 +77,7 @@ impl ShortPath {
         Self {
             known,
             scope: None,
+            statement: None,
             running: None,
             alarm: None,
             idle_limit: None,
@@ -139,29 +141,27 @@ impl ShortPath {
         }
         let started = Instant::now();
         let is_in_time = deadline.is_none_or(|it| started < it);
-        let admitted = is_in_time.then(|| self.admit(session, started)).flatten();
-        let Some(mut statement) = admitted else {
+        let Some(request) = is_in_time.then(|| self.admit(session, started)).flatten() else {
             return Poll::Ready(Err(Handover::Waiting));
         };
-        let (state, request) = (&mut session.state, &mut statement.request);
+        let state = &mut session.state;
         // Only the full path fills in a span.
         let lease = match request.span {
             None => at_once::acquire(&session.worker, state, request),
             Some(_) => None,
         };
         let Some(mut lease) = lease else {
-            return Poll::Ready(Err(Handover::Statement(Box::new(statement))));
+            return Poll::Ready(Err(self.hand_over(None)));
         };
         let was_unused = session.transaction.before_request(state, request);
         let progress = at_once::send(state, &mut lease, request, context);
         let running = Running {
-            statement,
             lease,
             started,
             was_unused,
         };
         if progress != Progress::Sent {
-            return Poll::Ready(Err(running.hand_over(progress)));
+            return Poll::Ready(Err(self.hand_over(Some(running.begun(progress)))));
         }
         self.running = Some(running);
         Poll::Ready(Ok(()))
@@ -173,11 +173,11 @@ impl ShortPath {
         session: &mut Session,
         context: &mut Context<'_>,
     ) -> Poll<Result<(), Handover>> {
-        let Some(running) = &mut self.running else {
+        let (Some(running), Some(statement)) = (&mut self.running, &mut self.statement) else {
             return Poll::Ready(Ok(()));
         };
         let (state, client) = (&mut session.state, &mut session.client.channel);
-        let (lease, request) = (&mut running.lease, &running.statement.request);
+        let (lease, request) = (&mut running.lease, &statement.request);
         let relayed = match lease.connection.channel.poll_fill(context) {
             Poll::Ready(Ok(1..)) => at_once::relay(state, (lease, request), client, context),
             Poll::Ready(_) => None,
@@ -200,9 +200,10 @@ impl ShortPath {
             return Poll::Ready(Ok(()));
         };
         let Some((summary, rest)) = relayed else {
-            return Poll::Ready(Err(running.hand_over(Progress::Sent)));
+            return Poll::Ready(Err(self.hand_over(Some(running.begun(Progress::Sent)))));
         };
-        let now = running.end(session, &summary);
+        let now = running.end(session, statement, &summary);
+        self.statement = None;
         if let Some((limit, end)) = &mut self.idle_limit {
             *end = now + *limit;
         }
@@ -212,41 +213,48 @@ impl ShortPath {
             Err(error) => Err(Handover::Ended(error.into())),
         })
     }
+
+    #[cold]
+    fn hand_over(&mut self, begun: Option<Begun>) -> Handover {
+        let Some(mut statement) = self.statement.take() else {
+            return Handover::Waiting;
+        };
+        statement.request.begun = begun.map(Box::new);
+        Handover::Statement(Box::new(statement))
+    }
 }
 
 impl Running {
-    #[cold]
-    fn hand_over(mut self, progress: Progress) -> Handover {
-        self.statement.request.begun = Some(Box::new(Begun {
+    fn begun(self, progress: Progress) -> Begun {
+        Begun {
             lease: self.lease,
             started: self.started,
             progress,
-        }));
-        Handover::Statement(Box::new(self.statement))
+        }
     }
 
     /// Does what the full path does after an answer. Returns the current time.
-    fn end(self, session: &mut Session, summary: &Summary) -> Instant {
+    fn end(self, session: &mut Session, statement: &mut Statement, summary: &Summary) -> Instant {
         let Statement {
             incoming,
-            mut request,
+            request,
             kind,
-        } = self.statement;
+        } = statement;
         let (worker, state) = (&*session.worker, &mut session.state);
-        settle(worker, state, self.lease, &request, summary);
+        settle(worker, state, self.lease, request, summary);
         session
             .transaction
-            .note_start(worker, state, &request, self.was_unused, true);
+            .note_start(worker, state, request, self.was_unused, true);
         let now = Instant::now();
-        worker.metrics.count_query(kind);
+        worker.metrics.count_query(*kind);
         worker.metrics.own.short_path.add(1);
-        record(worker, state, &mut request, Ok(summary), now - self.started);
+        record(worker, state, request, Ok(summary), now - self.started);
         if request.ends_transaction.is_some() {
             session.transaction_since = None;
         }
         session.context.diagnostics = None;
         session.client.answered_error = summary.error;
-        give_back(request.wire);
+        give_back(std::mem::take(&mut request.wire));
         incoming.finish();
         session.end_command(&Ok(()), now);
         now

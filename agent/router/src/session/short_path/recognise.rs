@@ -39,9 +39,10 @@ struct Recognised {
 }
 
 impl ShortPath {
-    /// Begins the client's next command, if it is complete and common. With `None` it is still in the input.
+    /// Begins the client's next command as `self.statement`, if it is complete and common. With `None` it is still in
+    /// the input.
     #[inline]
-    pub(super) fn admit(&mut self, session: &mut Session, now: Instant) -> Option<Statement> {
+    pub(super) fn admit(&mut self, session: &mut Session, now: Instant) -> Option<&mut Request> {
         let input = session.client.channel.input();
         let header = Header::peek(input).filter(|it| it.sequence == 0)?;
         let length = HEADER_LENGTH + header.length;
@@ -106,11 +107,12 @@ impl ShortPath {
         }
         request.ends_transaction = state.end_here(request.ends_transaction);
         session.context.keeps_insert_id = request.keeps_insert_id;
-        Some(Statement {
+        let statement = self.statement.insert(Statement {
             incoming,
             request,
             kind,
-        })
+        });
+        Some(&mut statement.request)
     }
 }
 
@@ -286,7 +288,7 @@ fn execution(
     let (sql, capabilities) = (statement.raw_text(), state.common.capabilities);
     // With a zero byte, the text could be taken for the skeleton of another statement.
     let is_usual = sql.len() <= TEXT_LENGTH_MAX
-        && !sql.contains(&0)
+        && memchr::memchr(0, sql).is_none()
         && statement.long_data.is_empty()
         && statement.parent.is_none()
         && statement.lex == state.common.lex
@@ -312,7 +314,6 @@ fn execution(
     let learn = || all.learn(scope, session, (sql.into(), sql));
     let known = scope.get(sql).unwrap_or_else(learn)?;
     let mut request = execution_of(statement, id, flags);
-    request.schemas = Vec::new();
     let may_replan = statement.is_query;
     if statement.over_shards.is_some() {
         let payload = &input[HEADER_LENGTH..values.end];
