@@ -3,6 +3,7 @@
 
 use std::{fs, path::PathBuf, time::Duration};
 
+use nix::unistd::{SysconfVar, sysconf};
 use tokio::{task::spawn_blocking, time::sleep};
 use vt_proto::wire::ServerLoad;
 
@@ -57,11 +58,17 @@ fn overloaded_from(cores: usize) -> usize {
 }
 
 impl Meter {
-    fn add(&mut self, runnable: usize, cores: usize) -> ServerLoad {
+    /// `is_host_full`: no processor is free, so mysqld cannot use more of them even if it has few threads running.
+    fn add(&mut self, (runnable, is_host_full): (usize, bool), cores: usize) -> ServerLoad {
         // One sample is not enough: a commit wakes its whole group at once.
         let is_overloaded =
             std::mem::replace(&mut self.previous, runnable).min(runnable) >= overloaded_from(cores);
-        self.average = 0.7 * self.average + 0.3 * runnable.min(2 * cores) as f64;
+        let used = runnable.max(if is_host_full && runnable > 0 {
+            cores
+        } else {
+            0
+        });
+        self.average = 0.7 * self.average + 0.3 * used.min(2 * cores) as f64;
         let is_busy = self.average >= BUSY_PART * cores as f64;
         self.idle = if is_busy {
             0
@@ -89,13 +96,14 @@ impl Meter {
 /// Calls `report` with each change of the load of the mysqld that has this pid file. Never returns.
 pub async fn watch(pid_file: PathBuf, report: impl Fn(ServerLoad)) {
     let cores = std::thread::available_parallelism().map_or(1, usize::from);
+    // In a container this is more than `cores`, and the host's threads are counted for all of them.
+    let processors = sysconf(SysconfVar::_NPROCESSORS_ONLN).ok().flatten();
+    let processors = processors.map_or(cores, |it| it as usize);
     let mut meter = Meter::default();
     loop {
         sleep(PERIOD).await;
-        let mut runnable = 0;
-        if meter.since_overload.is_some()
-            || runnable_on_host().is_none_or(|it| it >= overloaded_from(cores))
-        {
+        let (mut runnable, on_host) = (0, runnable_on_host());
+        if meter.since_overload.is_some() || on_host.is_none_or(|it| it >= overloaded_from(cores)) {
             let path = pid_file.clone();
             let counting = spawn_blocking(move || {
                 fs::read_to_string(path)
@@ -108,7 +116,9 @@ pub async fn watch(pid_file: PathBuf, report: impl Fn(ServerLoad)) {
             runnable = counting.await.ok().flatten().unwrap_or(0);
         }
         let before = meter.load;
-        if meter.add(runnable, cores) != before {
+        // This thread is one of the host's runnable ones.
+        let is_host_full = on_host.is_some_and(|it| it > processors);
+        if meter.add((runnable, is_host_full), cores) != before {
             report(meter.load);
         }
     }
@@ -134,8 +144,17 @@ mod tests {
             (200, 1, Normal),
             (50, 8, Normal),
         ] {
-            let load = (0..samples).fold(Normal, |_, _| meter.add(runnable, 4));
+            let load = (0..samples).fold(Normal, |_, _| meter.add((runnable, false), 4));
             assert_eq!(load, expected, "{samples} samples of {runnable}");
+        }
+    }
+
+    #[test]
+    fn one_running_thread_keeps_a_server_busy_if_others_use_the_rest_of_the_host() {
+        for (is_host_full, expected) in [(true, Busy), (false, Normal)] {
+            let mut meter = Meter::default();
+            let samples = [(90, true); 2].into_iter().chain([(1, is_host_full); 20]);
+            assert_eq!(samples.fold(Normal, |_, it| meter.add(it, 2)), expected);
         }
     }
 

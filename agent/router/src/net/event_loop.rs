@@ -91,6 +91,8 @@ pub(super) struct EventLoop {
     budget: Cell<u32>,
     /// The tasks that have used up their budget. They go on after the next look at the sockets.
     paused: RefCell<Vec<Waker>>,
+    /// A task has passed [`after_sessions`] since the last look at the sockets.
+    has_run_login: Cell<bool>,
 }
 
 /// Runs `main` on this thread until it ends, and then drops the tasks that are left.
@@ -141,6 +143,15 @@ pub fn share_thread() -> impl Future<Output = ()> {
     })
 }
 
+/// Lets one step of a login run for each look at the sockets. A step of a TLS handshake takes as long as dozens of
+/// statements, so a session must not wait for several. `Pending`: the task is woken after the sessions.
+pub(super) fn after_sessions(context: &Context<'_>) -> Poll<()> {
+    CURRENT.with_borrow(|events| match events {
+        Some(events) if events.has_run_login.replace(true) => events.pause(context),
+        _ => Poll::Ready(()),
+    })
+}
+
 impl EventLoop {
     fn new() -> io::Result<Self> {
         let epoll = epoll::create(epoll::CreateFlags::CLOEXEC)?;
@@ -156,6 +167,7 @@ impl EventLoop {
             tasks: RefCell::default(),
             budget: Cell::new(BUDGET),
             paused: RefCell::default(),
+            has_run_login: Cell::new(false),
         })
     }
 
@@ -229,6 +241,7 @@ impl EventLoop {
         let timeout = (!may_sleep).then_some(&at_once);
         let waited = epoll::wait(&self.epoll, spare_capacity(events), timeout);
         self.queue.lock().is_asleep = false;
+        self.has_run_login.set(false);
         match waited {
             Ok(_) | Err(Errno::INTR) => {}
             Err(error) => return Err(error.into()),

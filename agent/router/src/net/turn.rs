@@ -1,12 +1,16 @@
 //! Paces logins, so that a storm of new clients waits in the listen queue and the sessions that are logged in keep
 //! their latency.
 
+use std::future::poll_fn;
 use std::pin::pin;
 use std::sync::Arc;
+use std::task::ready;
 use std::time::Duration;
 
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::timeout;
+
+use super::event_loop::after_sessions;
 
 /// The most logins that one thread works on at a time.
 const LOGINS_MAX: usize = 8;
@@ -34,6 +38,10 @@ impl Turn {
     /// Runs a step of the login, and gives the turn up if that takes long.
     pub async fn during<T>(&mut self, step: impl Future<Output = T>) -> T {
         let mut step = pin!(step);
+        let mut step = poll_fn(|context| {
+            ready!(after_sessions(context));
+            step.as_mut().poll(context)
+        });
         if let Ok(outcome) = timeout(TURN_TIME_MAX, &mut step).await {
             return outcome;
         }
