@@ -14,6 +14,7 @@ const FILES: &[&str] = &[
     "certificates.proto",
     "overload.proto",
     "cells.proto",
+    "regions.proto",
     "records.proto",
     "agent.proto",
     "routing.proto",
@@ -30,7 +31,8 @@ const FILES: &[&str] = &[
 /// Protobuf messages that vtctl prints as JSON unconverted, so their fields and field order are a public interface. The
 /// test in `coordinator/vtctl/tests/json` checks both.
 const PRINTED: &str = "CellView ClusterView ConnectedCertificate CoordinatorView Count Evidence Finding \
-    ListCertificatesResponse LostTransactions TableDifference TaskProblem TendStoreResponse";
+    KeptPart ListCertificatesResponse LossPreview LostTransactions ReleasedTablet ReplicaSetLoss TableDifference TaskProblem \
+    TendStoreResponse TornCommit TornCommits";
 /// Protobuf messages that vtctl both prints unconverted and parses from files.
 const PRINTED_AND_READ: &str = "CellPolicy FinishedEpoch Hold PreferredCell QueryRule RestoreFacts Revocation RoutingRule RoutingRules Store";
 const NULL_IF_EMPTY: &str = r#"serialize_with = "null_if_empty""#;

@@ -9,8 +9,9 @@ use vt_proto::wire::{AgentAnswer, AgentRequest, agent_request::What};
 use vt_router::{RouterHandle, elsewhere::Checker};
 
 use self::{
-    close_databases::DatabaseCloser, drop_schemas::SchemaDropper, inspection::Inspector,
-    lost::LostFiles, prepared::PreparedTransactions, workflow_check::WorkflowChecker,
+    binlogs::Binlogs, close_databases::DatabaseCloser, drop_schemas::SchemaDropper,
+    inspection::Inspector, lost::LostFiles, prepared::PreparedTransactions,
+    workflow_check::WorkflowChecker,
 };
 use crate::{
     config::Config,
@@ -18,6 +19,7 @@ use crate::{
     uplink::{RequestHandler, Stream, report::TaskChannels},
 };
 
+mod binlogs;
 mod close_databases;
 mod drop_schemas;
 pub mod inspection;
@@ -40,6 +42,7 @@ struct RouterHandlers {
 }
 
 struct TabletHandlers {
+    binlogs: Binlogs,
     databases: DatabaseCloser,
     lost: LostFiles,
     prepared: PreparedTransactions,
@@ -62,7 +65,8 @@ impl Dispatcher {
                 sessions: Box::new(it.answering()),
                 definitions: it.checker(),
             }),
-            tablet: config.tablet.is_some().then(|| TabletHandlers {
+            tablet: config.tablet.as_ref().map(|(_, mysqld)| TabletHandlers {
+                binlogs: Binlogs::new(Layout::new(&config.data_dir, Some(&mysqld.data_dir))),
                 databases: DatabaseCloser::new(own_server(config)),
                 lost: LostFiles::new(layout.lost_dir()),
                 prepared: PreparedTransactions::new(layout.socket(), credentials.clone()),
@@ -116,6 +120,11 @@ impl Dispatcher {
             }
             What::CloseDatabases(it) => {
                 answer.closed_databases = Some(tablet?.databases.close(it).await?);
+            }
+            What::SaveLost(it) => answer.saved_gtids = tablet?.binlogs.save_lost(it).await?,
+            What::FindKeptEnd(it) => answer.kept_end = Some(tablet?.binlogs.kept_end(it).await?),
+            What::ReadCommitSteps(it) => {
+                answer.commit_steps = Some(tablet?.binlogs.commit_steps(it).await?);
             }
             // The leading coordinator handles these requests itself, so an agent refuses them.
             What::AlterVschema(_)

@@ -22,6 +22,8 @@ use crate::config::Config;
 
 pub mod desired;
 pub mod leader;
+mod members;
+mod pace;
 pub mod report;
 pub mod router_link;
 pub mod routing;

@@ -28,9 +28,7 @@ use vt_coordinator_core::{
 use vt_proto::{
     epoch::{Epoch, Revision},
     ids::TabletAlias,
-    topology::{
-        AuditEvent, Durability, Endpoint, FinishedEpoch, Phase, ReplicaSet, Tablet, TabletKind,
-    },
+    topology::{AuditEvent, Endpoint, FinishedEpoch, Phase, ReplicaSet, Tablet, TabletKind},
     wire::RaftEntry,
 };
 
@@ -116,31 +114,23 @@ fn large_state() -> Result<State> {
         )
         .parse()?;
         let set = ReplicaSet {
-            name: format!("set-{number}").parse()?,
             epoch: Epoch(3),
             phase: Phase::Stable,
             primary: Some(alias(number)?),
-            durability: Durability::SemiSync {
-                acks: 1,
-                cross_cell: false,
-            },
             ackers: [
                 alias(number + REPLICA_SETS)?,
                 alias(number + 2 * REPLICA_SETS)?,
             ]
             .into(),
             start_gtid: gtid.clone(),
-            restart_after: None,
-            leaving: None,
-            raising: None,
-            locked_out: Default::default(),
-            given_up: 0,
-            writer: None,
             history: vec![FinishedEpoch {
                 epoch: Epoch(2),
                 primary: alias(number)?,
                 kept: gtid,
             }],
+            ..vt_coordinator_core::failover::membership::forming_set(
+                format!("set-{number}").parse()?,
+            )
         };
         let revision = Revision(u64::from(TABLETS + number));
         let key = set.name.clone();

@@ -34,9 +34,11 @@ pub mod maintenance;
 pub mod members;
 pub mod oncall;
 pub mod records;
+mod regions;
 pub mod roles;
 pub mod routers;
 pub mod routing;
+mod schema_changes;
 pub mod survey;
 mod table_audit;
 pub mod table_sizes;
@@ -99,6 +101,8 @@ pub fn routes(
     stop: &CancellationToken,
 ) -> anyhow::Result<Routes> {
     let streams = Arc::<Streams>::default();
+    let saving = regions::keep_saving(node.clone(), streams.clone());
+    tokio::spawn(stop.clone().run_until_cancelled_owned(saving));
     let admin = AdminServer::new(admin::Admin::new(
         node.clone(),
         streams.clone(),

@@ -1,6 +1,6 @@
 //! Starts the parts of a coordinator in dependency order, and stops them in reverse.
 
-use std::{collections::BTreeMap, net::SocketAddr, sync::Arc, time::Duration};
+use std::{collections::BTreeMap, io, net::SocketAddr, sync::Arc, time::Duration};
 
 use anyhow::{Context, anyhow, bail};
 use tokio::{
@@ -9,6 +9,7 @@ use tokio::{
     task::spawn_blocking,
     time::timeout,
 };
+use tokio_stream::Stream;
 use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
 use tonic::service::Routes;
 use tracing::info;
@@ -18,7 +19,7 @@ use vt_coordinator_core::{
 };
 use vt_proto::{topology::Coordinator, wire::MemberMessage};
 use vt_tls::{
-    listen::{Incoming, Limits, Mode},
+    listen::{Connection, Incoming, Limits, Mode},
     live::Live,
     role::Role,
     trust::Revoked,
@@ -39,7 +40,10 @@ use crate::{
     metrics::Metrics,
     monitor::Monitor,
     node::{Handle, Node, NodeChannels, NodeConfig},
-    raft::transport::Outbox,
+    raft::{
+        thread::{RaftThread, split_members},
+        transport::Outbox,
+    },
     relay::Relay,
     restore::{self, Wanted},
     storage::{DiskStorage, Storage},
@@ -131,10 +135,8 @@ impl App {
         };
         let (restores, wanted) = restore::wishes();
         let stores = Arc::new(Stores::new(self.handle.clone()));
-        let _keeper = AbortOnDropHandle::new(tokio::spawn(stores::keep(
-            stores.clone(),
-            self.metrics.clone(),
-        )));
+        let keeper = stores::keep(stores.clone(), self.metrics.clone());
+        let _keeper = AbortOnDropHandle::new(tokio::spawn(keeper));
         let dialer = Dialer::new(self.tls.clone());
         let revoked = self.tls.as_ref().map(Live::revoked);
         let _revocations = revoked.clone().map(|it| {
@@ -142,7 +144,7 @@ impl App {
         });
         let holders = self.incoming.holders();
         let certificates = Certificates::service(self.handle.clone(), self.tls.clone(), holders);
-        let (on_call, _keepers) = OnCall::start(
+        let (on_call, mut keepers) = OnCall::start(
             self.handle.clone(),
             Monitor::new(stores.clone(), self.tls),
             self.metrics.clone(),
@@ -155,8 +157,9 @@ impl App {
             console.add_services(routes.add_service(raft.service()).add_service(certificates));
         // Only a member of a group waits for its revocation list. A new member must be reachable to get one.
         let stored_list = revoked.filter(|_| group.borrow().is_some());
-        let grpc = serve_grpc(self.incoming, routes, stored_list, stop_servers.clone());
-        let grpc = spawn(grpc);
+        let thread = RaftThread::start().context("the raft thread cannot start")?;
+        let grpc = (self.incoming, thread.handle.clone());
+        let grpc = spawn(serve_grpc(grpc, routes, stored_list, stop_servers.clone()));
         let beginning = Beginning {
             alone: restore::alone(&self.config, &me.directory_id),
             me,
@@ -167,13 +170,13 @@ impl App {
             inbox: self.inbox,
             metrics: self.metrics.clone(),
             answer: None,
+            quiet_from_tablets: self.config.quiet_from_tablets,
         };
-        let relay = Relay::new(self.handle.clone(), dialer);
-        let relay = relay.run(stop_servers.clone());
-        let _relay = AbortOnDropHandle::new(tokio::spawn(relay));
+        keepers.spawn(Relay::new(self.handle.clone(), dialer).run(stop_servers.clone()));
+        keepers.spawn(self.handle.clone().send_pulses());
         let page = http::Page::new(console, self.handle, self.metrics);
         let http = spawn(http::serve(self.http_incoming, page, stop_servers.clone()));
-        let node = spawn(beginning.run(group, stop));
+        let node = AbortOnDropHandle::new(thread.handle.spawn(beginning.run(group, stop)));
         let mut parts = Parts { grpc, http };
         let outcome = tokio::select! {
             outcome = node => outcome.context("the coordinator's main loop has failed")?,
@@ -201,6 +204,7 @@ struct Beginning {
     metrics: Arc<Metrics>,
     /// The caller to notify when a restore is on disk.
     answer: Option<oneshot::Sender<Result<u64, String>>>,
+    quiet_from_tablets: usize,
 }
 
 impl Beginning {
@@ -283,6 +287,7 @@ impl Beginning {
             address: self.alone.address,
             contacts: found.contacts,
             seed: rand::random(),
+            quiet_from_tablets: self.quiet_from_tablets,
         };
         let outbox = Outbox::new(self.metrics.clone(), self.dialer, self.inbox);
         let storage = Box::new(self.storage);
@@ -364,8 +369,9 @@ async fn open_doors(
     Ok((grpc.context("listen")?, http.context("http_listen")?, live))
 }
 
+/// Other members are served on `raft_thread`.
 async fn serve_grpc(
-    incoming: Incoming,
+    (incoming, raft_thread): (Incoming, tokio::runtime::Handle),
     routes: Routes,
     stored_list: Option<Revoked>,
     stop: CancellationToken,
@@ -374,6 +380,20 @@ async fn serve_grpc(
     if let Some(revoked) = stored_list {
         stop.run_until_cancelled(revoked.known()).await;
     }
+    let (members, others) = split_members(incoming);
+    let members = raft_thread.spawn(serve_connections(members, routes.clone(), stop.clone()));
+    let members = AbortOnDropHandle::new(members);
+    tokio::try_join!(serve_connections(others, routes, stop), async {
+        members.await?
+    })?;
+    Ok(())
+}
+
+async fn serve_connections(
+    incoming: impl Stream<Item = io::Result<Connection>>,
+    routes: Routes,
+    stop: CancellationToken,
+) -> anyhow::Result<()> {
     tonic::transport::Server::builder()
         .http2_keepalive_interval(Some(KEEPALIVE))
         .http2_keepalive_timeout(Some(KEEPALIVE))

@@ -3,6 +3,7 @@
 use std::{collections::BTreeMap, fmt, fs, net::SocketAddr, path::Path, path::PathBuf};
 
 use toml::{Table, Value};
+use vt_coordinator_core::QUIET_FROM_TABLETS;
 use vt_tls::{files::TlsFiles, listen::Limits};
 
 mod security;
@@ -33,6 +34,8 @@ pub struct Config {
     pub tls: Option<TlsFiles>,
     /// The limits on incoming connections.
     pub limits: Limits,
+    /// From this many tablets on, those of healthy replica sets report less often.
+    pub quiet_from_tablets: usize,
     pub log_format: LogFormat,
     /// Which log lines are written, as in `info` or `info,vt_coordinator=debug`.
     pub log_filter: String,
@@ -84,6 +87,7 @@ impl Config {
         let data_dir = root.check("data_dir", data_dir, check_path);
         let listen = root.address("listen");
         let http_listen = root.address("http_listen");
+        let quiet_from_tablets = root.positive("quiet_from_tablets");
         let format = log.optional_text("format").unwrap_or("text".to_owned());
         let log_format = log.check("format", Some(format), check_format);
         let log_filter = log.optional_text("filter").unwrap_or("info".to_owned());
@@ -103,6 +107,7 @@ impl Config {
                 members,
                 tls: security.tls,
                 limits: security.limits,
+                quiet_from_tablets: quiet_from_tablets.unwrap_or(QUIET_FROM_TABLETS),
                 log_format: log_format?,
                 log_filter: log_filter?,
             })
@@ -200,6 +205,14 @@ impl Section {
         let dot = if self.name.is_empty() { "" } else { "." };
         self.mistakes
             .push(format!("{}{dot}{key}: {what}", self.name));
+    }
+
+    fn positive(&mut self, key: &str) -> Option<usize> {
+        let number = self.table.remove(key)?.as_integer().filter(|it| *it > 0);
+        if number.is_none() {
+            self.mistake(key, "it must be a positive integer");
+        }
+        number.map(|it| usize::try_from(it).unwrap_or(usize::MAX))
     }
 
     fn section(&mut self, key: &str) -> Section {

@@ -30,6 +30,8 @@ const EXIT_BAD_CONFIG: u8 = 2;
 const FORMATS_FILE: &str = "formats";
 /// The name of the format of log entries and snapshots in that file.
 const TOPOLOGY: &str = "topology";
+/// With more threads for sockets and TLS, the raft thread could not keep up with them.
+const SOCKET_THREADS_MAX: usize = 4;
 const NOTIFY_INTERVAL: Duration = Duration::from_millis(250);
 const FORMAT_POLL_INTERVAL: Duration = Duration::from_millis(500);
 
@@ -113,7 +115,11 @@ fn main() -> ExitCode {
 
 fn run(config: Config) -> anyhow::Result<()> {
     logging::start(&config)?;
-    let runtime = tokio::runtime::Builder::new_current_thread()
+    // One core is left for the raft thread.
+    let cores = std::thread::available_parallelism().map_or(1, usize::from);
+    let runtime = tokio::runtime::Builder::new_multi_thread()
+        .worker_threads((cores - 1).clamp(1, SOCKET_THREADS_MAX))
+        .thread_name("sockets")
         .enable_all()
         .build()
         .context("cannot start the async runtime")?;

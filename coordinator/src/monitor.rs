@@ -4,7 +4,7 @@
 use std::{
     collections::BTreeMap,
     sync::{Arc, Mutex, MutexGuard, PoisonError},
-    time::Duration,
+    time::{Duration, Instant},
 };
 
 use vt_coordinator_core::{
@@ -26,6 +26,9 @@ use overloads::Overloads;
 use targets::Targets;
 
 const LOOK_INTERVAL: Duration = Duration::from_secs(1);
+/// In a large cluster the pause is this many times the time of the last look, because the node waits for it.
+const PAUSE_FACTOR: u32 = 100;
+const PAUSE_MAX: Duration = Duration::from_secs(5);
 
 /// The findings at one moment, with the time at which each first appeared.
 #[derive(Default)]
@@ -147,17 +150,20 @@ impl Monitor {
     /// Recomputes the findings periodically and updates their metrics, until the coordinator stops.
     pub async fn keep(self: Arc<Self>, node: Handle, metrics: Arc<Metrics>) {
         let mut counts = BTreeMap::new();
+        let mut pause = LOOK_INTERVAL;
         loop {
-            tokio::time::sleep(LOOK_INTERVAL).await;
+            tokio::time::sleep(pause).await;
             let monitor = self.clone();
-            let Ok(found) = node
+            let Ok((found, took)) = node
                 .read(false, move |core, status| {
-                    monitor.look(ClusterView { core, status })
+                    let began = Instant::now();
+                    (monitor.look(ClusterView { core, status }), began.elapsed())
                 })
                 .await
             else {
                 continue;
             };
+            pause = (took * PAUSE_FACTOR).clamp(LOOK_INTERVAL, PAUSE_MAX);
             counts.values_mut().for_each(|count| *count = 0);
             for finding in &found.findings {
                 *counts

@@ -37,6 +37,7 @@ mod clock;
 mod disk;
 mod handle;
 mod published;
+mod pulse;
 
 pub use changes::Changes;
 pub(crate) use clock::now;
@@ -46,7 +47,9 @@ pub use handle::{
 
 use disk::{Disk, DiskEvent, Written};
 use handle::{Request, Waiting};
+pub use published::Orders;
 use published::Published;
+use pulse::Pulses;
 
 /// The most messages and requests that the loop takes before it processes them. They share one flush.
 const TAKEN_AT_ONCE_MAX: usize = 512;
@@ -66,6 +69,7 @@ pub struct NodeConfig {
     pub contacts: BTreeMap<u64, String>,
     /// The random seed, which differs at each start.
     pub seed: u64,
+    pub quiet_from_tablets: usize,
 }
 
 /// The state of the coordinator's main loop.
@@ -85,6 +89,7 @@ pub struct Node {
     /// This member's status, cached for the readers of one loop iteration. None until the first read.
     seen: Option<NodeStatus>,
     last_tick_ms: u64,
+    pulses: Pulses,
     was_leader: bool,
     was_stalled: bool,
     stopped: Option<StopReason>,
@@ -116,7 +121,10 @@ impl Node {
             address: config.address,
             contacts: config.contacts,
             seed: config.seed,
-            limits: Limits::default(),
+            limits: Limits {
+                quiet_from_tablets: config.quiet_from_tablets,
+                ..Limits::default()
+            },
         };
         let member = Member::new(member_config, stored, &logging::raft_logger())
             .context("the stored topology cannot be used")?;
@@ -137,6 +145,7 @@ impl Node {
             metrics,
             seen: None,
             last_tick_ms: clock::now().monotonic_ms,
+            pulses: Pulses::default(),
             was_leader: false,
             was_stalled: false,
             stopped: None,
@@ -170,6 +179,10 @@ impl Node {
                 }
             }
             self.advance(now)?;
+            // Raft's connections share this thread, and would starve while input keeps coming.
+            if clock::now().monotonic_ms > now.monotonic_ms + 1 {
+                tokio::task::yield_now().await;
+            }
         };
         let thread = self.disk_thread;
         drop(self.disk);
@@ -209,6 +222,12 @@ impl Node {
             .set(Duration::from_millis(late_ms).as_secs_f64());
         if late_ms > OWN_STALL_MS {
             self.metrics.stalls.inc();
+        }
+        if late_ms + TICK_MS > OWN_STALL_MS {
+            self.pulses.skip(now.monotonic_ms);
+        } else if let Some(deaf_ms) = self.pulses.deaf_ms(now.monotonic_ms) {
+            self.metrics.stalls.inc();
+            self.member.take(now, Input::Overloaded { deaf_ms });
         }
         self.member.take(now, Input::Tick);
         self.publish_status(now);
@@ -286,6 +305,7 @@ impl Node {
                 self.metrics.reports.inc();
                 self.member.take(now, Input::Report(report));
             }
+            Request::Pulse => self.pulses.arrived(now.monotonic_ms),
             Request::Relayed(snapshot) => {
                 self.member.take(now, Input::Relayed(snapshot));
             }
@@ -382,6 +402,7 @@ impl Node {
             Output::Readable { token, outcome } => self.readable(now, token, outcome),
             Output::HandingOver { token, outcome } => self.waiting.handing_over(token, outcome),
             Output::SendDesired(desired) => self.published.send_desired(*desired),
+            Output::SendPace { alias, pace } => self.published.send_pace(alias, pace),
             Output::PublishRouting(update) => self.feed.take(update),
             Output::Withdraw => self.published.withdraw(),
             Output::Decided { index, events } => {

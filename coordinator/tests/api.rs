@@ -70,6 +70,7 @@ impl Group {
                 members: addresses.clone(),
                 tls: None,
                 limits: Limits::default().plaintext(),
+                quiet_from_tablets: vt_coordinator_core::QUIET_FROM_TABLETS,
                 log_format: LogFormat::Text,
                 log_filter: "info".to_owned(),
             };

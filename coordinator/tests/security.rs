@@ -75,6 +75,7 @@ impl Group {
                 members: addresses.clone(),
                 tls: Some(certify(&ca, id, &directory, &[&ca])),
                 limits: Limits::default(),
+                quiet_from_tablets: vt_coordinator_core::QUIET_FROM_TABLETS,
                 log_format: LogFormat::Text,
                 log_filter: "info".to_owned(),
             };

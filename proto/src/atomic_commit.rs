@@ -27,6 +27,22 @@ const WITH_RECEIPTS: &str = ",+receipts";
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct CommitId(pub u128);
 
+/// What a transaction in a binary log does for an atomic commit.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum XaStep {
+    Prepare {
+        decider: ReplicaSetName,
+    },
+    Decision {
+        participants: Vec<ReplicaSetName>,
+        has_receipts: bool,
+    },
+    Commit {
+        decider: ReplicaSetName,
+    },
+    Rollback,
+}
+
 impl CommitId {
     /// Builds an id with the time in the high bits, so that new rows go to the end of the decisions table.
     #[must_use]

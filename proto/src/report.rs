@@ -48,6 +48,10 @@ pub enum ThreadState {
 pub const DONOR_IS_BUSY: &str = "Too many concurrent clone";
 /// A replica that gets no heartbeat for this long has lost its source. Heartbeats are sent every 200 ms.
 pub const HEARTBEAT_AGE_MS: u64 = 1_000;
+/// After two missed heartbeats a replica reports often again, so that the leader watches its primary in time.
+const CALM_HEARTBEAT_AGE_MS: u64 = 600;
+/// How much later than usual a quiet tablet sends its next report. That is still before the leader would ping it.
+pub const QUIET_MS: u64 = 4_500;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Replication {
@@ -243,6 +247,8 @@ pub struct Report {
     pub tasks: Option<Box<TaskReports>>,
     /// The progress of the workflows that the agent runs. `None` if the agent is too old to run workflows.
     pub workflows: Option<Box<crate::wire::WorkflowReports>>,
+    /// The next report may come this much later than usual, unless something changes.
+    pub quiet_ms: u64,
 }
 
 impl Report {
@@ -293,7 +299,27 @@ impl Report {
             followed: None,
             tasks: None,
             workflows: None,
+            quiet_ms: 0,
         }
+    }
+
+    /// Whether the tablet sees nothing wrong, and runs nothing whose progress the leader waits for.
+    pub fn is_calm(&self) -> bool {
+        let hears_source = |it: &Replication| {
+            it.io == ThreadState::On && it.heartbeat_age_ms <= Some(CALM_HEARTBEAT_AGE_MS)
+        };
+        self.mysqld == MysqldState::Running
+            && self.replication.as_ref().is_none_or(hears_source)
+            && self
+                .write_probe
+                .as_ref()
+                .is_none_or(|it| it.failure.is_none())
+            && self
+                .workflows
+                .as_ref()
+                .is_none_or(|it| it.reports.is_empty())
+            && self.followed.is_none()
+            && !(self.has_bad_disk() || self.stop_asked)
     }
 
     /// Whether the last test write to mysqld's disk failed or stalled.

@@ -28,6 +28,8 @@ pub struct CellPolicy {
     pub is_drained: bool,
     pub is_excluded: bool,
     pub coordinators: Vec<String>,
+    pub region: String,
+    pub is_lost: bool,
 }
 
 impl CellPolicy {
@@ -38,6 +40,8 @@ impl CellPolicy {
             is_drained: false,
             is_excluded: false,
             coordinators: Vec::new(),
+            region: String::new(),
+            is_lost: false,
         }
     }
 }
@@ -263,6 +267,11 @@ pub struct ReplicaSet {
     pub given_up: u32,
     /// The uuid of the primary's MySQL server or, during a failover, of the previous primary's.
     pub writer: Option<String>,
+    /// The tablets that a forced move to another region has left behind. They take no part in anything, and stay fenced
+    /// until an operator releases them, because they may have acknowledged writes that no other tablet has.
+    pub stranded: BTreeSet<TabletAlias>,
+    /// The epoch with which the last forced move began.
+    pub forced_epoch: Epoch,
     /// The finished epochs, oldest first, at most [`HISTORY_EPOCHS_MAX`].
     pub history: Vec<FinishedEpoch>,
 }
@@ -284,6 +293,8 @@ impl ReplicaSet {
             locked_out: Default::default(),
             given_up: 0,
             writer: None,
+            stranded: Default::default(),
+            forced_epoch: Default::default(),
             history: Vec::new(),
         }
     }

@@ -125,6 +125,9 @@ class Cluster:
         shown = self.vtctl("replica-set", "show", name)
         tablets = shown["tablets"]
         is_up = all(it["connected"] and it["report"] and it["report"]["mysqld"] == "running" for it in tablets)
+        if len({it["alias"].split("-")[0] for it in tablets}) > 1:
+            excluded = {it["name"] for it in self.vtctl("cell", "list") if it["is_excluded"]}
+            tablets = [it for it in tablets if it["alias"].split("-")[0] not in excluded]
         is_stable = is_up and shown["serving"] and shown["phase"] == "stable" and len(shown["ackers"]) == len(tablets) - 1
         return is_stable and all(it["report"]["semi_sync_replica"] for it in tablets if it["alias"] != shown["primary"])
 

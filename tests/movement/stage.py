@@ -21,7 +21,9 @@ class Stage(ExitStack):
     def __init__(self, cluster: Cluster) -> None:
         super().__init__()
         self.cluster = cluster
-        self.callback(self.end_workflows)
+        # A scenario that leaves a cluster which cannot be healed clears this, and must come last.
+        self.cleans_up = True
+        self.callback(lambda: self.end_workflows() if self.cleans_up else None)
 
     def keyspace(self, *options: str, prefix: str = "ks") -> str:
         name = f"{prefix}{next(SERIALS)}"

@@ -17,9 +17,11 @@ const KEY_MODE: u32 = 0o600;
 pub struct Credentials {
     pub operator: ClientTlsConfig,
     pub agent: ClientTlsConfig,
+    /// The paths of an agent's certificate, key and CA.
+    pub agent_files: [std::path::PathBuf; 3],
 }
 
-/// Generates the certificates. Those of the members, one for each host, are written to files in `directory`.
+/// Generates the certificates. Those of the members, one for each host, and one of an agent are written to files in `directory`.
 pub fn make(directory: &Path, hosts: &[String]) -> anyhow::Result<Credentials> {
     let mut params = CertificateParams::default();
     params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
@@ -27,8 +29,11 @@ pub fn make(directory: &Path, hosts: &[String]) -> anyhow::Result<Credentials> {
         .distinguished_name
         .push(DnType::CommonName, "CA of a test");
     let ca = CertifiedIssuer::self_signed(params, KeyPair::generate()?)?;
-    for (member, host) in hosts.iter().enumerate() {
-        let (certificate, key) = issue(&ca, "coordinator", std::slice::from_ref(host))?;
+    let members = hosts
+        .iter()
+        .map(|it| ("coordinator", std::slice::from_ref(it)));
+    for (member, (role, hosts)) in members.chain([("agent", &[][..])]).enumerate() {
+        let (certificate, key) = issue(&ca, role, hosts)?;
         let [path_of_certificate, path_of_key, path_of_ca] = paths(directory, member);
         fs::write(path_of_ca, ca.pem())?;
         fs::write(path_of_certificate, certificate)?;
@@ -43,6 +48,7 @@ pub fn make(directory: &Path, hosts: &[String]) -> anyhow::Result<Credentials> {
     Ok(Credentials {
         operator: client("operator")?,
         agent: client("agent")?,
+        agent_files: paths(directory, hosts.len()),
     })
 }
 

@@ -89,6 +89,7 @@ pub fn report(
         followed: follow::progress(observed, desired, step),
         tasks: None,
         workflows: None,
+        quiet_ms: 0,
     }
 }
 

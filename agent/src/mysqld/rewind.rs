@@ -21,6 +21,8 @@ use super::{Layout, binaries::Binaries};
 use crate::guard::{process, remove_durably, sync_parent, write_durably};
 
 pub mod binlog_files;
+pub mod forced_move;
+mod transactions;
 
 /// The name of the metadata file that is saved with the truncated transactions.
 pub const METADATA_FILE: &str = "metadata.json";

@@ -85,13 +85,16 @@ pub async fn start_sql_thread(conn: &mut AdminConn) -> Result<(), AdminError> {
         .await
 }
 
-/// Stops both threads and removes the channel and its relay log. All complete transactions must be applied first.
-///
-/// An applier inside an incompletely received transaction would wait forever and keep its locks, so it is killed, which
-/// rolls that transaction back.
-pub async fn reset(conn: &mut AdminConn, spare: &mut AdminConn) -> Result<(), AdminError> {
+/// Stops both threads. An applier inside an incompletely received transaction would wait forever and keep its locks, so
+/// it is killed, which rolls that transaction back.
+pub async fn stop_threads(conn: &mut AdminConn, spare: &mut AdminConn) -> Result<(), AdminError> {
     let threads = "'thread/sql/replica_io', 'thread/sql/replica_sql', 'thread/sql/replica_worker'";
-    stop(conn, spare, "STOP REPLICA", threads).await?;
+    stop(conn, spare, "STOP REPLICA", threads).await
+}
+
+/// Stops both threads and removes the channel and its relay log. All complete transactions must be applied first.
+pub async fn reset(conn: &mut AdminConn, spare: &mut AdminConn) -> Result<(), AdminError> {
+    stop_threads(conn, spare).await?;
     conn.execute_within("RESET REPLICA ALL", RESET_LIMIT).await
 }
 

@@ -278,6 +278,9 @@ async fn clone(
             "the donor lacks transactions that this tablet has: {missing}; no data was replaced"
         ));
     }
+    // CLONE drops all tables, and would wait forever for the locks of an applier inside a partly received transaction.
+    let (conn, spare) = host.pool.both().await.map_err(said)?;
+    control::stop_threads(conn, spare).await.map_err(said)?;
     forget_start(&host.layout).map_err(said)?;
     // CLONE fails under `super_read_only`. It is set again by mysqld's restart or, after a failure, by the supervisor.
     fence::open_for_agent(conn).await.map_err(said)?;

@@ -73,6 +73,11 @@ impl LeaderSearch {
         Some(doubled.min(PAUSE_MAX).mul_f64(jitter))
     }
 
+    /// Tries this member next.
+    pub fn prefer(&mut self, member: Endpoint) {
+        (self.hint, self.failures) = (Some(member), 0);
+    }
+
     /// Records that this member answered as the leader.
     pub fn succeeded(&mut self, member: &Endpoint) {
         self.failures = 0;
@@ -116,8 +121,16 @@ pub async fn open<T>(
     what: &str,
     opening: impl Future<Output = Result<Response<T>, Status>>,
 ) -> Result<T, Status> {
+    open_within(OPEN_TIMEOUT, what, opening).await
+}
+
+pub async fn open_within<T>(
+    limit: Duration,
+    what: &str,
+    opening: impl Future<Output = Result<Response<T>, Status>>,
+) -> Result<T, Status> {
     let late = |_| Status::deadline_exceeded(format!("timed out opening {what}"));
-    let response = timeout(OPEN_TIMEOUT, opening).await.map_err(late)?;
+    let response = timeout(limit, opening).await.map_err(late)?;
     response.map(Response::into_inner)
 }
 

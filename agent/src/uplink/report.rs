@@ -1,44 +1,51 @@
-//! The agent's stream to the leader: sends reports five times a second, and urgent changes immediately, and passes on
-//! the messages that it receives.
+//! The agent's stream to the leader: sends reports, and passes on the messages that it receives.
 
 use std::{convert::Infallible, sync::Arc, time::Duration};
 
+use futures_util::future::BoxFuture;
 use tokio::{
     sync::{Notify, mpsc, watch},
-    time::{Instant, sleep_until},
+    time::{Instant, sleep, sleep_until, timeout},
 };
 use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::sync::CancellationToken;
-use tonic::Status;
+use tonic::{Status, transport::Channel};
 use vt_proto::{
-    report::{Replication, Report},
+    LEADER_KEY, RETRYABLE_KEY,
+    report::Report,
     task::TaskReports,
     topology::Endpoint,
     wire::{
-        AgentMessage, AgentRequest, AtomicCommits, WorkflowReports,
-        agent_uplink_client::AgentUplinkClient,
+        AgentMessage, AgentRequest, AtomicCommits, AwaitLeadershipRequest, CoordinatorMessage,
+        ReportPace, WorkflowReports, agent_uplink_client::AgentUplinkClient,
     },
 };
 
 use super::{
     Connections, RequestHandler, Stream,
     desired::{Arrival, read},
-    leader::{LeaderSearch, dial, open},
+    leader::{LeaderSearch, open_within},
     learn,
+    members::Members,
+    pace::Pace,
     routing::MESSAGE_LENGTH_MAX,
 };
 
-/// The longest interval between reports. The coordinator marks an agent as silent after several are missing.
-const REPORT_PERIOD: Duration = Duration::from_millis(200);
-/// The shortest interval between two urgent reports.
-const URGENT_SPACING: Duration = Duration::from_millis(5);
 /// The most reports that may queue. More means that the leader is not reading, and the stream is closed.
 const OUTBOX_MAX: usize = 16;
 /// Thousands of agents lose the leader at the same moment, so their reconnects are spread over this time.
 const SPREAD: Duration = Duration::from_millis(150);
-/// The ping interval. It exceeds the time after which the leader marks this agent as silent: if the network drops
-/// established connections, clients' writes fail too, and a quick reconnect would hide that from the leader.
-const KEEPALIVE: Duration = Duration::from_secs(1);
+/// The same for the tablets of a large cluster that see nothing wrong. They first give the others a head start.
+const SPREAD_OF_CALM: Duration = Duration::from_secs(3);
+const HEAD_START: Duration = Duration::from_millis(1_500);
+/// How long those wait for a member to announce itself as the next leader, before they search for one.
+const ELECTION_TIME: Duration = Duration::from_secs(2);
+/// The interval between two checks that the leader still answers, and the time limit of each. It exceeds the time after
+/// which the leader marks this agent as silent: if the network drops established connections, clients' writes fail too,
+/// and a quick reconnect would hide that from the leader.
+const PATIENCE: Duration = Duration::from_secs(1);
+/// The same for a leader that may be taking in thousands of agents. Its successor would announce itself anyway.
+const PATIENCE_IN_A_CROWD: Duration = Duration::from_secs(5);
 
 type Outbox = mpsc::Sender<AgentMessage>;
 
@@ -85,75 +92,157 @@ pub struct Uplink {
     pub requests: Arc<dyn RequestHandler>,
 }
 
+/// What lasts from one stream to the next.
+struct Search {
+    leader: LeaderSearch,
+    members: Members,
+    /// The leader's last word. Anything but `Unspecified` says that the cluster is large.
+    pace: ReportPace,
+}
+
+impl Search {
+    fn is_large(&self) -> bool {
+        self.pace != ReportPace::Unspecified
+    }
+
+    fn patience(&self) -> Duration {
+        if self.is_large() {
+            PATIENCE_IN_A_CROWD
+        } else {
+            PATIENCE
+        }
+    }
+}
+
 impl Uplink {
     /// Keeps a stream to the leader open, reconnecting as needed, until cancelled.
     pub async fn run(mut self, cancel: CancellationToken) {
-        let mut search = LeaderSearch::new(self.shared.coordinators.clone(), 0);
+        let mut search = Search {
+            leader: LeaderSearch::new(self.shared.coordinators.clone(), 0),
+            members: Members::new(self.shared.clone()),
+            pace: ReportPace::Unspecified,
+        };
+        let mut elections = search.members.elections();
         let connecting = async {
             loop {
-                let member = search.next().await;
-                let Err(ended) = self.run_stream(&member, &mut search).await;
-                self.shared.leader.send_replace(None);
-                let was_up = self
-                    .shared
-                    .connected
-                    .send_if_modified(|is| std::mem::replace(is, false));
-                if was_up {
-                    sleep_until(Instant::now() + SPREAD.mul_f64(rand::random())).await;
+                let elected = tokio::select! {
+                    () = self.try_next_member(&mut search) => None,
+                    elected = elections.next() => Some(elected),
+                };
+                let was_up = self.note_disconnected();
+                if let Some(elected) = elected {
+                    search.members.note_leader(None);
+                    search.leader.prefer(elected);
+                    self.wait_while_calm(HEAD_START + SPREAD_OF_CALM.mul_f64(rand::random()))
+                        .await;
+                } else if was_up && search.is_large() {
+                    let pause = ELECTION_TIME + SPREAD_OF_CALM.mul_f64(rand::random());
+                    tokio::select! {
+                        () = self.wait_while_calm(pause) => {}
+                        () = elections.pending() => {}
+                    }
+                } else if was_up {
+                    sleep(SPREAD.mul_f64(rand::random())).await;
                 }
-                tracing::debug!(member = %member.host, port = member.port, %ended, "the connection to the coordinator ended");
-                search.failed(Some(&ended));
             }
         };
         cancel.run_until_cancelled(connecting).await;
+    }
+
+    /// Returns whether the agent was connected.
+    fn note_disconnected(&self) -> bool {
+        self.shared
+            .leader
+            .send_if_modified(|it| it.take().is_some());
+        let connected = &self.shared.connected;
+        connected.send_if_modified(|is| std::mem::replace(is, false))
+    }
+
+    async fn wait_while_calm(&mut self, limit: Duration) {
+        let is_calm =
+            |it: &Option<Arc<Outgoing>>| it.as_ref().is_some_and(|it| it.report.is_calm());
+        drop(timeout(limit, self.reports.wait_for(|it| !is_calm(it))).await);
+    }
+
+    async fn try_next_member(&mut self, search: &mut Search) {
+        let member = search.leader.next().await;
+        let Err(ended) = self.run_stream(&member, search).await;
+        tracing::debug!(member = %member.host, port = member.port, %ended, "the connection to the coordinator ended");
+        // With these a member that runs says that it does not lead.
+        if ![LEADER_KEY, RETRYABLE_KEY]
+            .iter()
+            .any(|it| ended.metadata().contains_key(*it))
+        {
+            search.members.close(&member);
+        }
+        search.members.note_leader(None);
+        search.leader.failed(Some(&ended));
     }
 
     /// Opens one stream to `member`, and runs it until it ends.
     async fn run_stream(
         &mut self,
         member: &Endpoint,
-        search: &mut LeaderSearch,
+        search: &mut Search,
     ) -> Result<Infallible, Status> {
-        let channel = dial(member, self.shared.tls.as_ref(), KEEPALIVE).await?;
+        let channel = search.members.channel(member).await?;
         let (outbox, stream) = mpsc::channel(OUTBOX_MAX);
         // Queue the first report before opening the stream, because the leader answers only an agent that it knows.
-        let mut pace = Pace::default();
+        let mut pace = Pace::new(search.pace);
         self.send_due(&outbox, &mut pace)?;
         let mut client =
             AgentUplinkClient::new(channel.clone()).max_decoding_message_size(MESSAGE_LENGTH_MAX);
         let opening = client.attach(ReceiverStream::new(stream));
-        let mut inbox = open("the stream", opening).await?;
+        let mut inbox = open_within(search.patience(), "the stream", opening).await?;
+        let mut checking = check_later(channel.clone(), PATIENCE_IN_A_CROWD);
         let mut greeted = false;
         loop {
-            let due = pace.due();
+            let due = pace.due().unwrap_or_else(Instant::now);
             tokio::select! {
                 message = inbox.message() => {
-                    let mut message = message?.ok_or_else(|| Status::unavailable("the coordinator ended the stream"))?;
-                    if !greeted {
-                        greeted = true;
-                        search.succeeded(member);
+                    let message = message?.ok_or_else(|| Status::unavailable("the coordinator ended the stream"))?;
+                    search.pace = message.pace();
+                    pace.follow(search.pace);
+                    checking = check_later(channel.clone(), search.patience());
+                    if !std::mem::replace(&mut greeted, true) {
+                        search.leader.succeeded(member);
+                        search.members.note_leader(Some((member.clone(), message.leader_term)));
                         tracing::info!(member = %member.host, port = member.port, "connected to the leading coordinator");
                         self.shared.connected.send_replace(true);
                         self.shared.leader.send_replace(Some(channel.clone()));
                     }
-                    if let Some(request) = message.request.take() {
-                        self.answer(*request, false, &outbox);
-                    } else if let Some(request) = message.legacy_request.take() {
-                        self.answer(request.into(), true, &outbox);
-                    }
-                    match read(message) {
-                        Ok(Some(arrival)) => self.hand_over(arrival),
-                        Ok(None) => {}
-                        Err(error) => tracing::error!(%error, "cannot decode a desired state; upgrade this agent"),
-                    }
+                    search.members.stand_by(member, search.is_large());
+                    self.take(message, &outbox);
                 }
                 Ok(()) = self.reports.changed() => {
-                    if pace.is_urgent(self.reports.borrow_and_update().as_deref()) {
+                    if let Some(Outgoing { report, hot }) = self.newest() {
+                        pace.consider(&report, hot);
+                    }
+                    if pace.due().is_none_or(|it| it <= Instant::now()) {
                         self.send_due(&outbox, &mut pace)?;
                     }
                 }
-                () = self.shared.tasks.urgent.notified() => pace.waits = true,
+                checked = &mut checking, if !(greeted && pace.is_quiet() && search.members.is_standing_by()) => {
+                    checked?;
+                    checking = check_later(channel.clone(), search.patience());
+                }
+                () = self.shared.tasks.urgent.notified() => pace.hurry(),
                 () = sleep_until(due) => self.send_due(&outbox, &mut pace)?,
+            }
+        }
+    }
+
+    fn take(&self, mut message: CoordinatorMessage, outbox: &Outbox) {
+        if let Some(request) = message.request.take() {
+            self.answer(*request, false, outbox);
+        } else if let Some(request) = message.legacy_request.take() {
+            self.answer(request.into(), true, outbox);
+        }
+        match read(message) {
+            Ok(Some(arrival)) => self.hand_over(arrival),
+            Ok(None) => {}
+            Err(error) => {
+                tracing::error!(%error, "cannot decode a desired state; upgrade this agent")
             }
         }
     }
@@ -194,13 +283,9 @@ impl Uplink {
         });
     }
 
-    fn send_due(&mut self, outbox: &Outbox, pace: &mut Pace) -> Result<(), Status> {
-        let newest = self.reports.borrow_and_update().clone();
-        let Some(outgoing) = newest else {
-            // The supervisor has not observed mysqld yet, so there is no report to send.
-            pace.sent(None);
-            return Ok(());
-        };
+    /// The supervisor's newest report with those of the tasks. None until it has observed mysqld.
+    fn newest(&mut self) -> Option<Outgoing> {
+        let outgoing = self.reports.borrow_and_update().clone()?;
         let report = Report {
             differing_tables: self.shared.tasks.differing_tables(),
             load: *self.shared.tasks.load.borrow(),
@@ -214,88 +299,49 @@ impl Uplink {
             },
             ..outgoing.report.clone()
         };
+        Some(Outgoing {
+            report,
+            hot: outgoing.hot,
+        })
+    }
+
+    fn send_due(&mut self, outbox: &Outbox, pace: &mut Pace) -> Result<(), Status> {
+        let mut report = self.newest().map(|it| it.report);
+        pace.send(report.as_mut(), Instant::now());
+        let Some(report) = report else {
+            return Ok(());
+        };
         let message = AgentMessage {
             cluster_id: self.shared.cluster_id.borrow().clone(),
             report: Some(report.into()),
             knows_requests: true,
             ..AgentMessage::default()
         };
-        pace.sent(Some(&outgoing.report));
         outbox
             .try_send(message)
             .map_err(|_| Status::unavailable("the coordinator is not reading this agent's reports"))
     }
 }
 
-/// When the next report is due, and what makes one urgent.
-#[derive(Default)]
-struct Pace {
-    last: Option<Report>,
-    sent_at: Option<Instant>,
-    /// Whether an urgent report is pending, because it came too soon after the previous one.
-    waits: bool,
-}
-
-impl Pace {
-    fn sent(&mut self, report: Option<&Report>) {
-        self.last = report.cloned();
-        self.sent_at = Some(Instant::now());
-        self.waits = false;
-    }
-
-    fn due(&self) -> Instant {
-        let period = if self.waits {
-            URGENT_SPACING
-        } else {
-            REPORT_PERIOD
-        };
-        self.sent_at.map_or_else(Instant::now, |at| at + period)
-    }
-
-    fn is_urgent(&mut self, outgoing: Option<&Outgoing>) -> bool {
-        let Some(outgoing) = outgoing else {
-            return false;
-        };
-        let differs = self
-            .last
-            .as_ref()
-            .is_none_or(|last| differs(last, &outgoing.report, outgoing.hot));
-        let spaced = self.sent_at.is_none_or(|at| at.elapsed() >= URGENT_SPACING);
-        self.waits |= differs && !spaced;
-        differs && spaced
-    }
-}
-
-/// Whether two reports differ in something urgent. Ages and free space do not count, but losing contact with the source
-/// does, because a failover may be waiting for it. Positions count only with `with_positions`.
-fn differs(one: &Report, other: &Report, with_positions: bool) -> bool {
-    let hears = |report: &Report| report.replication.as_ref().map(Replication::hears_source);
-    let essence = |report: &Report| {
-        let mut report = report.clone();
-        report.disk_free_bytes = None;
-        report.lock_queue = None;
-        if let Some(replication) = &mut report.replication {
-            replication.heartbeat_age_ms = None;
-            replication.lag_ms = None;
-        }
-        if let Some(probe) = &mut report.write_probe {
-            probe.success_age_ms = None;
-            if let Some(failure) = &mut probe.failure {
-                failure.since_ms = 0;
+/// Fails if the member does not answer a call that is made after `patience`, within that time again. HTTP/2's pings would
+/// do, but their interval cannot be changed once the cluster turns out to be large.
+fn check_later(channel: Channel, patience: Duration) -> BoxFuture<'static, Result<(), Status>> {
+    Box::pin(async move {
+        sleep(patience).await;
+        let mut client = AgentUplinkClient::new(channel);
+        let (call, began) = (
+            client.await_leadership(AwaitLeadershipRequest::default()),
+            Instant::now(),
+        );
+        // An error is an answer too: older coordinators do not know the call, and a broken connection ends the stream.
+        match timeout(patience, call).await {
+            // The check was left waiting while the tablet was quiet, or this process was paused.
+            Err(_) if began.elapsed() < 2 * patience => {
+                Err(Status::unavailable("the coordinator does not answer"))
             }
+            _ => Ok(()),
         }
-        if let Some(probe) = &mut report.disk_probe {
-            probe.success_age_ms = None;
-        }
-        if let vt_proto::report::MysqldState::Unresponsive { since_ms } = &mut report.mysqld {
-            *since_ms = 0;
-        }
-        if !with_positions {
-            report.gtid = None;
-        }
-        report
-    };
-    hears(one) != hears(other) || essence(one) != essence(other)
+    })
 }
 
 #[cfg(test)]
@@ -303,7 +349,6 @@ pub(crate) mod tests {
     use vt_agent_core::{Memory, NextStep, Observed, Persisted, Process, report};
     use vt_proto::{
         epoch::Incarnation,
-        report::{HEARTBEAT_AGE_MS, ThreadState},
         topology::{Tablet, TabletKind},
     };
 
@@ -346,36 +391,5 @@ pub(crate) mod tests {
         };
         let (state, memory) = (Persisted::default(), Memory::default());
         report(&tablet, &observed, &state, &memory, None, &step)
-    }
-
-    #[test]
-    fn losing_the_source_is_reported_at_once_but_a_changed_heartbeat_age_is_not() {
-        let heard = |age_ms: u64, io: ThreadState| {
-            let mut report = a_report();
-            report.replication = Some(Replication {
-                source: Endpoint {
-                    host: "h".to_owned(),
-                    port: 2,
-                },
-                io,
-                sql: ThreadState::On,
-                heartbeat_age_ms: Some(age_ms),
-                lag_ms: Some(age_ms),
-                error: None,
-                source_uuid: None,
-                stuck: false,
-                applier_error: None,
-            });
-            report
-        };
-        let fresh = heard(10, ThreadState::On);
-        for (age_ms, urgent) in [(HEARTBEAT_AGE_MS, false), (HEARTBEAT_AGE_MS + 1, true)] {
-            let later = heard(age_ms, ThreadState::On);
-            assert_eq!(differs(&fresh, &later, true), urgent, "{age_ms}");
-        }
-        let lost = heard(HEARTBEAT_AGE_MS + 1, ThreadState::On);
-        let older = heard(5 * HEARTBEAT_AGE_MS, ThreadState::On);
-        assert!(!differs(&lost, &older, true));
-        assert!(differs(&fresh, &heard(10, ThreadState::Connecting), false));
     }
 }

@@ -1,7 +1,7 @@
 //! The stream that every agent opens to the leader for requests. It carries this router's requests to the leader and
 //! to other routers, and passes theirs to the handler, even at an agent without a router.
 
-use std::{sync::Arc, time::Duration};
+use std::{future::pending, pin::pin, sync::Arc, time::Duration};
 
 use futures_util::future::BoxFuture;
 use prost::Message as _;
@@ -74,7 +74,8 @@ impl RouterLink {
         let mut channel = self.shared.leader.subscribe();
         while let Ok(found) = channel.wait_for(Option::is_some).await.map(|it| it.clone()) {
             if let Some(found) = found {
-                let ended = self.run_stream(found, || {}).await;
+                // The connection to a former leader may stay open, and silent.
+                let ended = self.run_stream(found, || {}, channel.changed()).await;
                 tracing::debug!(%ended, "the stream to the other routers ended");
             }
             sleep(PAUSE).await;
@@ -87,7 +88,10 @@ impl RouterLink {
         loop {
             let member = search.next().await;
             let ended = match dial(&member, self.shared.tls.as_ref(), KEEPALIVE).await {
-                Ok(channel) => self.run_stream(channel, || search.succeeded(&member)).await,
+                Ok(channel) => {
+                    self.run_stream(channel, || search.succeeded(&member), pending::<()>())
+                        .await
+                }
                 Err(status) => status,
             };
             tracing::debug!(member = %member.host, port = member.port, %ended, "the stream to the other routers ended");
@@ -96,7 +100,12 @@ impl RouterLink {
     }
 
     /// Opens the router's stream on `channel`, runs it, and returns the status with which it ended.
-    async fn run_stream(&mut self, channel: Channel, opened: impl FnOnce()) -> Status {
+    async fn run_stream(
+        &mut self,
+        channel: Channel,
+        opened: impl FnOnce(),
+        is_outdated: impl Future,
+    ) -> Status {
         let (outbox, stream) = mpsc::channel(OUTBOX_MAX);
         let hello = router_message::What::Router(self.router.clone());
         if let Err(status) = self.send(&outbox, hello) {
@@ -113,8 +122,10 @@ impl RouterLink {
         self.questions.is_connected.send_replace(true);
         let mut pending = PendingRequests::new();
         let mut answering = JoinSet::new();
+        let mut is_outdated = pin!(is_outdated);
         let ended = loop {
             let sent = tokio::select! {
+                _ = &mut is_outdated => Err(Status::unavailable("the tablet has left this coordinator")),
                 Some(answered) = answering.join_next() => match answered {
                     Ok(Some(answer)) => self.send(&outbox, router_message::What::Answer(answer)),
                     _ => Ok(()),

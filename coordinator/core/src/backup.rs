@@ -16,6 +16,7 @@ pub mod retention;
 pub mod retired;
 mod schedule;
 mod store_scans;
+pub mod torn_commits;
 pub mod whole_commits;
 mod workers;
 

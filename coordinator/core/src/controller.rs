@@ -15,9 +15,12 @@ use vt_proto::{
     ids::{ReplicaSetName, TabletAlias},
     report::Report,
     topology::AuditEvent,
+    wire::ReportPace,
 };
 
 mod duties;
+mod pace;
+mod proposals;
 mod rounds;
 
 use crate::{
@@ -35,13 +38,14 @@ use crate::{
         apply, audit,
         command::{Change, Command, RecordKey},
         moves,
+        refusal::Refusal,
         requests::CommandResult,
         set_members::SetMembers,
         state::State,
     },
     notices::Notices,
     publish::{
-        deliveries::Deliveries,
+        deliveries::{Deliveries, Uptake},
         desired,
         routing::{Publisher, Sources},
         window::{Entry, Window},
@@ -49,14 +53,10 @@ use crate::{
     timing::PROPOSAL_PATIENCE_MS,
 };
 use duties::Occasion;
+use pace::Paces;
+pub use pace::QUIET_FROM_TABLETS;
+use proposals::Proposals;
 use rounds::Rounds;
-
-/// A Raft proposal whose outcome is not known yet.
-#[derive(Clone, Debug, PartialEq, Eq)]
-struct Proposal {
-    request_id: String,
-    since_ms: u64,
-}
 
 /// One member's replicated state and, while it is the leader, the agents' reports and its decisions.
 #[derive(Clone, Debug)]
@@ -69,8 +69,8 @@ pub struct Core {
     pub(crate) health: Health,
     pub(crate) publisher: Publisher,
     rounds: Rounds,
-    /// The pending proposals, by the record that they change.
-    proposals: BTreeMap<RecordKey, Proposal>,
+    paces: Paces,
+    proposals: Proposals,
     proposal_count: u64,
     deliveries: Deliveries,
     /// For each replica set, when this leader first saw the current revision of its record.
@@ -95,7 +95,8 @@ impl Core {
             health: Health::default(),
             publisher: Publisher::default(),
             rounds: Rounds::default(),
-            proposals: BTreeMap::new(),
+            paces: Paces::default(),
+            proposals: Proposals::default(),
             proposal_count: 0,
             deliveries: Deliveries::default(),
             seen: BTreeMap::new(),
@@ -192,10 +193,11 @@ impl Core {
             }
             Event::Reported { .. } => {}
             Event::StreamEnded { alias } => {
-                self.health.stream_ended(&alias);
+                self.health.stream_ended(&alias, now);
                 // A new stream has received nothing yet, so its first report is answered with the desired state again.
                 self.deliveries.forget(&alias);
             }
+            Event::Overloaded { deaf_ms } => self.health.excuse(now, deaf_ms),
             Event::Relayed { snapshot } => self.publisher.relayed(snapshot),
         }
         let sources = Sources {
@@ -219,9 +221,7 @@ impl Core {
                 self.rounds.watch(set, true);
             }
         }
-        self.proposals.retain(|_, proposal| {
-            now.monotonic_ms.saturating_sub(proposal.since_ms) < PROPOSAL_PATIENCE_MS
-        });
+        self.proposals.expire(now);
         if !self.publisher.is_started()
             && now.monotonic_ms.saturating_sub(self.announced_ms) >= PROPOSAL_PATIENCE_MS
         {
@@ -268,10 +268,11 @@ impl Core {
     /// Becomes a follower, and drops all state that only a leader keeps.
     fn follow(&mut self, now: Now) {
         self.leading = false;
-        self.health.restart(now);
+        self.health.restart(now, self.crowding_ms());
         self.publisher.stop();
         self.rounds = Rounds::default();
-        self.proposals.clear();
+        self.paces.watched.clear();
+        self.proposals = Proposals::default();
         self.deliveries = Deliveries::default();
         self.seen.clear();
         self.blocked.clear();
@@ -287,6 +288,7 @@ impl Core {
         }
         sets.append(&mut self.sets_of(command));
         self.remember_changes(index, command, &outcome, &sets);
+        let had_conflict = matches!(outcome, Err(Refusal::Conflict { .. }));
         effects.push(Effect::Finished {
             request_id: command.request_id.clone(),
             outcome,
@@ -297,8 +299,14 @@ impl Core {
         if !self.leading {
             return;
         }
-        self.proposals
-            .retain(|_, proposal| proposal.request_id != command.request_id);
+        // The tablets of a new replica set all try to create it, and the next report of a quiet one is seconds away.
+        if let Some(RecordKey::Tablet(alias)) = self.proposals.finish(&command.request_id)
+            && had_conflict
+            && self.is_large()
+            && let Some(report) = self.health.answer(&alias, now).cloned()
+        {
+            self.admit(now, &report, effects);
+        }
         if !self.publisher.is_started() {
             self.publisher.start(now);
         }
@@ -369,7 +377,7 @@ impl Core {
         }
     }
 
-    fn reported(&mut self, now: Now, report: Report, effects: &mut Vec<Effect>) {
+    fn reported(&mut self, now: Now, mut report: Report, effects: &mut Vec<Effect>) {
         let alias = report.tablet.alias.clone();
         if !self.admit(now, &report, effects) {
             return;
@@ -382,10 +390,20 @@ impl Core {
                 .as_ref()
                 .is_some_and(|it| !it.reports.is_empty()),
         };
-        match self.health.report(now, report) {
+        let (pace, is_quiet) = (self.pace_of(&set), report.quiet_ms > 0);
+        let may_be_quiet = pace == ReportPace::Quiet;
+        if !may_be_quiet {
+            report.quiet_ms = 0;
+        }
+        let heard = self.health.report(now, report);
+        match heard {
             Heard::Late => return,
             Heard::AsBefore => {}
             Heard::Changed => self.publisher.set_changed(&set),
+        }
+        if is_quiet != may_be_quiet || heard == Heard::Changed && self.is_large() {
+            let alias = alias.clone();
+            effects.push(Effect::SendPace { alias, pace });
         }
         self.send(now, &alias, effects);
         self.do_duties(now, &set, occasion, effects);
@@ -400,18 +418,12 @@ impl Core {
         mut events: Vec<AuditEvent>,
         effects: &mut Vec<Effect>,
     ) {
-        if self.proposals.contains_key(&key) {
+        if self.proposals.is_open(&key) {
             return;
         }
         events.iter_mut().for_each(audit::shorten);
         let request_id = self.request_id(now, "core");
-        self.proposals.insert(
-            key,
-            Proposal {
-                request_id: request_id.clone(),
-                since_ms: now.monotonic_ms,
-            },
-        );
+        self.proposals.open(key, request_id.clone(), now);
         let command = Command::new(request_id, changes, events);
         effects.push(Effect::Propose(command));
     }
@@ -443,14 +455,16 @@ impl Core {
         // There is almost never anything to send, so only the generation is computed here, not the desired state.
         let set = &tablet.value.replica_set;
         let generation = failover::generation(&self.state, &self.members, set);
-        let taken = self
-            .health
-            .get(alias)
-            .is_some_and(|tablet| tablet.report.generation >= generation);
+        let report = self.health.get(alias).map(|it| &it.report);
+        let uptake = match report.filter(|it| it.generation >= generation) {
+            None => Uptake::Pending,
+            Some(report) if report.quiet_ms > 0 => Uptake::TakenAndQuiet,
+            Some(_) => Uptake::Taken,
+        };
         // Backup tasks can change without a new generation, so the policy's revision counts too.
         let policy = self.state.backup_policies.get(set);
         let generation = generation.max(Generation(policy.map_or(0, |it| it.revision.0)));
-        if !self.deliveries.is_due(now, alias, generation, taken) {
+        if !self.deliveries.is_due(now, alias, generation, uptake) {
             return;
         }
         let Some(desired) = self.desired(alias) else {
@@ -462,8 +476,10 @@ impl Core {
 
     fn look_for_mass_failure(&mut self, now: Now) {
         // Only the watched replica sets can have a silent primary: a set is watched once its primary stops reporting.
+        // In a large cluster only those count whose tablets see trouble: the others may still be on their way here.
         let watched = self.rounds.watched();
         let silent = watched
+            .filter(|set| self.pace_of(set) != ReportPace::Quiet)
             .filter_map(|set| {
                 Some((
                     set,
@@ -480,7 +496,8 @@ impl Core {
                     .any(|it| self.health.is_heard(it))
                     .then(|| primary.cell())
             });
-        self.mass_failure
-            .look(self.state.replica_sets.len(), silent, now);
+        let mut mass_failure = self.mass_failure;
+        mass_failure.look(self.state.replica_sets.len(), silent, now);
+        self.mass_failure = mass_failure;
     }
 }

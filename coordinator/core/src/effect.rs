@@ -1,6 +1,8 @@
 //! The effects that the core can ask its caller to carry out.
 
-use vt_proto::{desired::Desired, epoch::Revision, routing::RoutingUpdate};
+use vt_proto::{
+    desired::Desired, epoch::Revision, ids::TabletAlias, routing::RoutingUpdate, wire::ReportPace,
+};
 
 use crate::log::{command::Command, refusal::Refusal};
 
@@ -16,6 +18,11 @@ pub enum Effect {
     },
     /// The newest desired state of one agent. It replaces any earlier one that has not been sent yet.
     SendDesired(Box<Desired>),
+    /// How often one agent should report.
+    SendPace {
+        alias: TabletAlias,
+        pace: ReportPace,
+    },
     /// A routing update for routers, relative to the previous update.
     PublishRouting(RoutingUpdate),
 }

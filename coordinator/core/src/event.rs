@@ -35,6 +35,10 @@ pub enum Event {
     StreamEnded {
         alias: TabletAlias,
     },
+    /// The threads that read reports were too busy to do so for this long, although this one was ticked.
+    Overloaded {
+        deaf_ms: u64,
+    },
     /// The routing snapshot that the leader has published (followers only; ignored otherwise).
     Relayed {
         snapshot: Arc<RoutingSnapshot>,

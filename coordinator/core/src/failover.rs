@@ -11,6 +11,7 @@ pub mod drain;
 pub mod durability;
 pub mod engines;
 pub mod evidence;
+pub mod forced;
 pub mod history;
 pub mod invariants;
 pub mod leaving;
@@ -108,8 +109,10 @@ impl<'a> Situation<'a> {
 
     /// The tablets that may be promoted.
     pub fn promotable(&self) -> impl Iterator<Item = &'a Tablet> + use<'a> {
-        self.tablets()
-            .filter(|tablet| tablet.kind == TabletKind::Replica)
+        let stranded = &self.set.value.stranded;
+        self.tablets().filter(|tablet| {
+            tablet.kind == TabletKind::Replica && !stranded.contains(&tablet.alias)
+        })
     }
 
     /// Whether the set's first primary is chosen and does not accept writes yet.
@@ -123,6 +126,7 @@ impl<'a> Situation<'a> {
         self.state.tablets.get(alias).is_some_and(|tablet| {
             tablet.value.kind == TabletKind::Replica
                 && tablet.value.replica_set == self.set.value.name
+                && !self.set.value.stranded.contains(alias)
         })
     }
 
@@ -214,6 +218,9 @@ fn objection(state: &State, record: &ReplicaSet) -> Option<String> {
 
 /// The next commit for one replica set, if it is time for one.
 pub fn decide(situation: &Situation<'_>) -> Verdict {
+    if let Some(verdict) = forced::decide(situation) {
+        return verdict;
+    }
     if restored::is_unknown(situation.record()) {
         return in_phase(situation);
     }

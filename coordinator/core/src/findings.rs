@@ -112,7 +112,9 @@ impl<'a> ClusterView<'a> {
     }
 
     fn silent_ms(self, alias: &TabletAlias) -> Option<u64> {
-        Some(self.core.health().silent_ms(alias, self.status.now)).filter(|ms| *ms > SILENT_MS)
+        let (health, now) = (self.core.health(), self.status.now);
+        Some(health.silent_ms(alias, now))
+            .filter(|ms| *ms > SILENT_MS && !health.is_yet_to_come(alias, now))
     }
 
     pub fn hears(self, member: &MemberStatus) -> bool {

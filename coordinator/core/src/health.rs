@@ -3,12 +3,12 @@
 //! It is kept in memory only, and dropped when leadership is lost. It provides facts and ages; `failover/evidence.rs`
 //! concludes whether a primary is dead.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet};
 
 use vt_proto::{
     gtid::GtidSet,
     ids::TabletAlias,
-    report::{MysqldState, Replication, Report, ThreadState, WriteCause},
+    report::{MysqldState, QUIET_MS, Replication, Report, ThreadState, WriteCause},
     topology::Endpoint,
     wire::ServerLoad,
 };
@@ -43,7 +43,9 @@ pub struct TabletHealth {
     pub executed_before: Option<GtidSet>,
     /// When the last report came.
     pub received_ms: u64,
-    /// The start of the tablet's silence: `received_ms`, plus any time for which this coordinator was paused since.
+    /// From when the report ages: `received_ms`, or later if the tablet has announced a pause. That may be in the future.
+    aging_from_ms: u64,
+    /// The start of the tablet's silence: `aging_from_ms`, plus any time for which this coordinator was paused since.
     silent_since_ms: u64,
     /// When this leader received the tablet's first report.
     pub first_ms: u64,
@@ -113,17 +115,19 @@ pub struct Health {
     /// The start of silence for tablets that never reported: when leadership began, plus this coordinator's own pauses.
     baseline_ms: u64,
     last_tick_ms: u64,
-    /// The time and tablet of each report of the last [`ANSWER_AGE_MS`], oldest first. Ticks use it to find the tablets
-    /// that have stopped reporting.
-    recent: VecDeque<(u64, TabletAlias)>,
+    /// How much longer than [`ARRIVAL_MS`] the tablets get for their first report.
+    crowding_ms: u64,
+    /// The responding tablets, ordered by the start of their silence. Ticks use it to find those that have stopped reporting.
+    recent: BTreeSet<(u64, TabletAlias)>,
     /// The tablets that have reported before but do not respond now. Updated by the ticks.
     silent: BTreeSet<TabletAlias>,
 }
 
 impl Health {
     /// Drops all reports. Silence is measured from now on, so that every tablet has a full period to report.
-    pub fn restart(&mut self, now: Now) {
+    pub fn restart(&mut self, now: Now, crowding_ms: u64) {
         *self = Self {
+            crowding_ms,
             baseline_ms: now.monotonic_ms,
             last_tick_ms: now.monotonic_ms,
             ..Self::default()
@@ -135,16 +139,23 @@ impl Health {
     /// that pauses now and then would never detect a failure.
     pub fn wake(&mut self, now: Now) {
         let stood_still_ms = now.monotonic_ms.saturating_sub(self.last_tick_ms);
-        if stood_still_ms <= OWN_STALL_MS {
-            return;
+        if stood_still_ms > OWN_STALL_MS {
+            self.excuse(now, stood_still_ms);
+            self.last_tick_ms = now.monotonic_ms;
         }
+    }
+
+    /// Excludes a time in which this coordinator could not read reports from all tablets' silence.
+    pub fn excuse(&mut self, now: Now, deaf_ms: u64) {
         let later = |since_ms: &mut u64| {
-            *since_ms = (*since_ms + stood_still_ms + WAKING_MS).min(now.monotonic_ms);
+            *since_ms = (*since_ms + deaf_ms + WAKING_MS).min(now.monotonic_ms.max(*since_ms));
         };
         later(&mut self.baseline_ms);
-        self.recent
-            .iter_mut()
-            .for_each(|(since_ms, _)| later(since_ms));
+        let recent = std::mem::take(&mut self.recent).into_iter();
+        self.recent = BTreeSet::from_iter(recent.map(|mut it| {
+            later(&mut it.0);
+            it
+        }));
         for tablet in self.tablets.values_mut() {
             later(&mut tablet.silent_since_ms);
             for since_ms in [
@@ -161,7 +172,23 @@ impl Health {
                 since_ms.iter_mut().for_each(later);
             }
         }
-        self.last_tick_ms = now.monotonic_ms;
+    }
+
+    /// Ends the pause that a tablet has announced: its silence counts from now.
+    pub fn expect_report(&mut self, alias: &TabletAlias, now: Now) {
+        let now_ms = now.monotonic_ms;
+        let tablet = self.tablets.get_mut(alias);
+        let Some(tablet) = tablet.filter(|it| it.aging_from_ms > now_ms) else {
+            return;
+        };
+        self.recent.remove(&(tablet.silent_since_ms, alias.clone()));
+        self.recent.insert((now_ms, alias.clone()));
+        (tablet.aging_from_ms, tablet.silent_since_ms) = (now_ms, now_ms);
+    }
+
+    /// How long after this leader's election a tablet that has not reported counts as not responding.
+    pub fn arrival_ms(&self) -> u64 {
+        ARRIVAL_MS + self.crowding_ms
     }
 
     /// Handles a regular tick. Returns the tablets that have just become silent.
@@ -170,14 +197,11 @@ impl Health {
         self.last_tick_ms = now.monotonic_ms;
         let mut fallen = Vec::new();
         let is_old = |since_ms: u64| now.monotonic_ms.saturating_sub(since_ms) > ANSWER_AGE_MS;
-        while let Some((since_ms, alias)) = self.recent.pop_front_if(|(at_ms, _)| is_old(*at_ms)) {
-            let is_newest = self
-                .tablets
-                .get(&alias)
-                .is_some_and(|tablet| tablet.silent_since_ms == since_ms);
-            if is_newest && self.silent.insert(alias.clone()) {
-                fallen.push(alias);
-            }
+        while self.recent.first().is_some_and(|it| is_old(it.0))
+            && let Some((_, alias)) = self.recent.pop_first()
+        {
+            self.silent.insert(alias.clone());
+            fallen.push(alias);
         }
         fallen
     }
@@ -204,10 +228,12 @@ impl Health {
                 && before.report.incarnation == report.incarnation
         });
         let has_heard_source = same_source.is_some_and(|before| before.has_heard_source);
+        let aging_from_ms = now.monotonic_ms + report.quiet_ms.min(QUIET_MS);
         let tablet = TabletHealth {
             executed_before: before.and_then(|it| executed_before(it, &report, now)),
             received_ms: now.monotonic_ms,
-            silent_since_ms: now.monotonic_ms,
+            aging_from_ms,
+            silent_since_ms: aging_from_ms,
             first_ms: before.map_or(now.monotonic_ms, |before| before.first_ms),
             not_answering_since_ms: since(!answering, |before| before.not_answering_since_ms),
             down_since_ms: since(down, |before| before.down_since_ms),
@@ -239,13 +265,21 @@ impl Health {
             stream_ended: false,
             report,
         };
+        self.store(alias, tablet)
+    }
+
+    fn store(&mut self, alias: TabletAlias, tablet: TabletHealth) -> Heard {
+        let before = self.tablets.get(&alias);
         let old = before.map(|before| service(&before.report));
         let abilities = |it: &Report| (it.knows_users, it.has_keyspace_accounts, it.atomic_commits);
         let changes_abilities =
             before.is_some_and(|it| abilities(&it.report) != abilities(&tablet.report));
         let new = service(&tablet.report);
         let spoke = !self.silent.remove(&alias);
-        self.recent.push_back((now.monotonic_ms, alias.clone()));
+        let mut key = (before.map_or(0, |it| it.silent_since_ms), alias.clone());
+        self.recent.remove(&key);
+        key.0 = tablet.silent_since_ms;
+        self.recent.insert(key);
         self.tablets.insert(alias, tablet);
         match old {
             Some(old) if spoke && old.in_steps() == new.in_steps() && !changes_abilities => {
@@ -256,7 +290,8 @@ impl Health {
     }
 
     /// Notes that an agent's stream has ended. That proves no failure; it only lets another host take the alias.
-    pub fn stream_ended(&mut self, alias: &TabletAlias) {
+    pub fn stream_ended(&mut self, alias: &TabletAlias, now: Now) {
+        self.expect_report(alias, now);
         if let Some(tablet) = self.tablets.get_mut(alias) {
             tablet.stream_ended = true;
         }
@@ -267,15 +302,20 @@ impl Health {
         self.tablets.get(alias)
     }
 
+    /// How many tablets have reported to this leader.
+    pub fn count(&self) -> usize {
+        self.tablets.len()
+    }
+
     /// All tablets that have reported to this leader, ordered by alias.
     pub fn tablets(&self) -> impl Iterator<Item = (&TabletAlias, &TabletHealth)> {
         self.tablets.iter()
     }
 
-    /// How old the last report is.
+    /// How old the last report is, not counting a pause that it has announced: a change would have been reported.
     pub fn age_ms(&self, alias: &TabletAlias, now: Now) -> Option<u64> {
         let tablet = self.tablets.get(alias)?;
-        Some(now.monotonic_ms.saturating_sub(tablet.received_ms))
+        Some(now.monotonic_ms.saturating_sub(tablet.aging_from_ms))
     }
 
     /// How long a tablet has been silent while this coordinator was able to hear it.
@@ -287,7 +327,7 @@ impl Health {
 
     /// Whether a tablet has not reported to this new leader yet, but still has time to do so.
     pub fn is_yet_to_come(&self, alias: &TabletAlias, now: Now) -> bool {
-        !self.tablets.contains_key(alias) && self.silent_ms(alias, now) <= ARRIVAL_MS
+        !self.tablets.contains_key(alias) && self.silent_ms(alias, now) <= self.arrival_ms()
     }
 
     /// The tablet's latest report, if it is at most [`ANSWER_AGE_MS`] old.
@@ -316,7 +356,7 @@ impl Health {
 }
 
 fn executed_before(before: &TabletHealth, report: &Report, now: Now) -> Option<GtidSet> {
-    let is_recent = now.monotonic_ms.saturating_sub(before.received_ms) <= ANSWER_AGE_MS;
+    let is_recent = now.monotonic_ms.saturating_sub(before.aging_from_ms) <= ANSWER_AGE_MS;
     let serves = report.serving.is_some() && before.report.serving == report.serving;
     let gtid = before
         .report

@@ -47,6 +47,7 @@ mod prepared;
 mod purge;
 pub mod query_rules;
 mod records;
+pub mod regions;
 mod replica_sets;
 pub mod restores;
 pub mod revocations;

@@ -8,11 +8,7 @@ use vt_coordinator_core::{
     Core,
     event::Now,
     intent,
-    log::{
-        command::{Command, RecordKey},
-        refusal::Refusal,
-        state::State,
-    },
+    log::{command::Command, refusal::Refusal, state::State},
 };
 use vt_proto::{
     convert::parse_unless_empty,
@@ -26,8 +22,9 @@ use super::{
     definitions::{self, Change},
     error,
     large_vschemas::write_ahead,
-    leftover_tables, lost, prepared,
+    leftover_tables, lost, prepared, regions,
     routers::Routers,
+    schema_changes,
     streams::Streams,
     users, viewers, views, ways_back,
     write::{CONFLICTS_MAX, Written, answer, write},
@@ -80,31 +77,6 @@ fn replica_set_name(text: &str) -> Result<Option<ReplicaSetName>, Status> {
 
 fn alias(field: &str, text: &str) -> Result<Option<TabletAlias>, Status> {
     parse_unless_empty(field, text).map_err(|error| error::of_conversion(&error))
-}
-
-/// The id of the schema change that a request created: from its command or, for a retried request, by its statements.
-fn schema_change_id(
-    state: &State,
-    command: Option<&Command>,
-    keyspace: &KeyspaceName,
-    statements: &[String],
-) -> Option<u64> {
-    let made = command.and_then(|command| {
-        command.changes.iter().find_map(|change| match change.key {
-            RecordKey::SchemaChange(id) => Some(id),
-            _ => None,
-        })
-    });
-    made.or_else(|| {
-        let mut newest = state
-            .schema_changes
-            .values()
-            .rev()
-            .map(|change| &change.value);
-        let same =
-            newest.find(|change| change.keyspace == *keyspace && change.statements == statements);
-        same.map(|change| change.id)
-    })
 }
 
 #[tonic::async_trait]
@@ -353,6 +325,49 @@ impl wire::admin_server::Admin for Admin {
         lost::forget(&self.node, &self.streams, caller::take(request)).await
     }
 
+    async fn move_to_region(
+        &self,
+        request: Request<wire::MoveToRegionRequest>,
+    ) -> Result<Response<wire::WriteResponse>, Status> {
+        regions::move_to(&self.node, caller::take(request)).await
+    }
+
+    async fn preview_loss(
+        &self,
+        request: Request<wire::PreviewLossRequest>,
+    ) -> Result<Response<wire::LossPreview>, Status> {
+        let region = caller::take(request).region;
+        regions::preview(&self.node, &self.streams, region)
+            .await
+            .map(Response::new)
+    }
+
+    async fn list_torn_commits(
+        &self,
+        _: Request<wire::ListTornCommitsRequest>,
+    ) -> Result<Response<wire::TornCommits>, Status> {
+        regions::torn(&self.node, &self.streams)
+            .await
+            .map(Response::new)
+    }
+
+    async fn rejoin_region(
+        &self,
+        request: Request<wire::RejoinRegionRequest>,
+    ) -> Result<Response<wire::WriteResponse>, Status> {
+        regions::rejoin(&self.node, caller::take(request)).await
+    }
+
+    async fn release_tablet(
+        &self,
+        request: Request<wire::ReleaseTabletRequest>,
+    ) -> Result<Response<wire::ReleasedTablet>, Status> {
+        let asked = caller::take(request);
+        regions::release(&self.node, &self.streams, asked)
+            .await
+            .map(Response::new)
+    }
+
     async fn list_prepared(
         &self,
         request: Request<wire::ListPreparedRequest>,
@@ -401,7 +416,7 @@ impl wire::admin_server::Admin for Admin {
         };
         let Written { revision, command } = self.write(request.request_id, make).await?;
         let find = move |core: &Core, _: &NodeStatus| {
-            schema_change_id(core.state(), command.as_ref(), &keyspace, &statements)
+            schema_changes::id_of(core.state(), command.as_ref(), &keyspace, &statements)
         };
         let id = self.read(false, find).await?;
         let id = id.ok_or_else(|| {

@@ -10,11 +10,10 @@ use tokio::{sync::watch, time::timeout};
 use tonic::{Request, Response, Status, Streaming};
 use tracing::{debug, info};
 use vt_proto::{
-    desired::Desired,
-    report::Report,
+    report::{QUIET_MS, Report},
     wire::{
-        AgentAnswer, AgentMessage, AgentRequest, CoordinatorMessage, LegacyRequest,
-        agent_uplink_server::AgentUplink,
+        AgentAnswer, AgentMessage, AgentRequest, AwaitLeadershipRequest, AwaitLeadershipResponse,
+        CoordinatorMessage, LegacyRequest, agent_uplink_server::AgentUplink,
     },
 };
 
@@ -24,12 +23,14 @@ use super::{
     require_cluster, require_leader,
     streams::{Claim, Streams},
 };
-use crate::node::{Handle, NodeStatus};
+use crate::node::{Handle, NodeStatus, Orders};
 
 /// How long to wait for the first report, which identifies the agent and is sent at once.
 const FIRST_REPORT_TIMEOUT: Duration = Duration::from_secs(5);
-/// A stream that is silent this long is dead, even if its connection is open. Agents report several times a second.
+/// A stream that is silent this long is dead, even if its connection is open. Even a quiet agent reports twice as often.
 const SILENCE_MAX: Duration = Duration::from_secs(10);
+/// The longest time for which an agent may wait for this member's leadership in one call.
+const AWAIT_MAX: Duration = Duration::from_secs(600);
 
 #[tonic::async_trait]
 impl AgentUplink for AgentServices {
@@ -48,9 +49,27 @@ impl AgentUplink for AgentServices {
                 incoming: request.into_inner(),
                 outgoing,
                 knows_requests: false,
+                sent: Orders::default(),
             };
             link.run()
         }))
+    }
+
+    async fn await_leadership(
+        &self,
+        request: Request<AwaitLeadershipRequest>,
+    ) -> Result<Response<AwaitLeadershipResponse>, Status> {
+        let (request, status) = (request.into_inner(), self.node.status());
+        require_cluster(&status.borrow(), &request.cluster_id)?;
+        let limit = Duration::from_millis(request.wait_ms).min(AWAIT_MAX);
+        if !limit.is_zero() {
+            let gained = timeout(limit, self.leadership.clone().gained());
+            let waited = self.stop.run_until_cancelled(gained).await;
+            drop(waited.ok_or_else(error::stopping)?);
+        }
+        let status = status.borrow();
+        let leader_term = if status.is_leader { status.term } else { 0 };
+        Ok(Response::new(AwaitLeadershipResponse { leader_term }))
     }
 }
 
@@ -61,6 +80,7 @@ struct Link {
     outgoing: Outgoing<CoordinatorMessage>,
     /// Whether the agent can answer the leader's requests. Agents of earlier releases cannot.
     knows_requests: bool,
+    sent: Orders,
 }
 
 /// Releases the stream's claim on its alias when dropped.
@@ -105,9 +125,9 @@ impl Link {
     }
 
     async fn serve(&mut self, claim: &mut Claim) -> Result<Infallible, Status> {
-        let mut desired = self.service.node.desired(&claim.alias);
-        // A desired state that was published before the stream opened is sent first.
-        desired.mark_changed();
+        let mut orders = self.service.node.orders(&claim.alias);
+        // Orders that were published before the stream opened are sent first.
+        orders.mark_changed();
         let mut unsent = false;
         let mut unsent_request = None;
         let outgoing = self.outgoing.clone();
@@ -122,7 +142,7 @@ impl Link {
                         AgentEvent::Answer(answer) => claim.requests.answered(*answer),
                     }
                 }
-                changed = desired.changed(), if !unsent => match changed {
+                changed = orders.changed(), if !unsent => match changed {
                     Ok(()) => unsent = true,
                     Err(_) => return Err(error::stopping()),
                 },
@@ -133,8 +153,9 @@ impl Link {
                     let permit = permit.map_err(|_| Status::cancelled("the agent has disconnected"))?;
                     // Desired states are sent before operators' requests, which are rare.
                     if std::mem::take(&mut unsent) {
-                        if let Some(newest) = desired.borrow_and_update().as_deref() {
-                            permit.send(Box::new(Ok(self.message(newest))));
+                        let newest = orders.borrow_and_update().clone();
+                        if let Some(message) = self.message(newest) {
+                            permit.send(Box::new(Ok(message)));
                         }
                     } else if let Some(request) = unsent_request.take() {
                         permit.send(Box::new(Ok(self.request(request))));
@@ -148,19 +169,35 @@ impl Link {
         }
     }
 
-    fn message(&self, desired: &Desired) -> CoordinatorMessage {
-        let status = self.status.borrow();
-        debug!(tablet = %desired.alias, generation = %desired.generation, "sending a desired state");
-        let mut desired = desired.clone();
-        if let Some(follow) = &mut desired.follow {
-            self.service.streams.passwords.complete(follow, status.term);
+    /// None if the agent has been sent these orders. A desired state that the core repeats counts as new.
+    fn message(&mut self, orders: Orders) -> Option<CoordinatorMessage> {
+        let before = std::mem::replace(&mut self.sent, orders.clone());
+        let was_sent = |it| {
+            before
+                .desired
+                .as_ref()
+                .is_some_and(|old| Arc::ptr_eq(old, it))
+        };
+        let desired = orders.desired.as_ref().filter(|it| !was_sent(it));
+        if desired.is_none() && orders.pace == before.pace {
+            return None;
         }
-        CoordinatorMessage {
+        let status = self.status.borrow();
+        let desired = desired.map(|desired| {
+            debug!(tablet = %desired.alias, generation = %desired.generation, "sending a desired state");
+            let mut desired = (**desired).clone();
+            if let Some(follow) = &mut desired.follow {
+                self.service.streams.passwords.complete(follow, status.term);
+            }
+            desired.into()
+        });
+        Some(CoordinatorMessage {
             cluster_id: status.cluster_id.clone(),
             leader_term: status.term,
-            desired: Some(desired.into()),
+            desired,
+            pace: orders.pace.into(),
             ..CoordinatorMessage::default()
-        }
+        })
     }
 
     fn request(&self, request: Box<AgentRequest>) -> CoordinatorMessage {
@@ -172,6 +209,7 @@ impl Link {
             desired: None,
             request: legacy_request.is_none().then_some(request),
             legacy_request,
+            pace: self.sent.pace.into(),
         }
     }
 
@@ -203,7 +241,8 @@ impl Link {
             );
             return Err(Status::invalid_argument(message));
         }
-        self.service.streams.heard(claim, Instant::now());
+        let pause = Duration::from_millis(report.quiet_ms.min(QUIET_MS));
+        self.service.streams.heard(claim, Instant::now() + pause);
         if self.service.node.report(report).await {
             return Ok(());
         }

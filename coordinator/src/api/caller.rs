@@ -193,6 +193,10 @@ subjects! {
     SwitchoverRequest: "replica-set" replica_set request_id;
     SetHoldRequest: "replica-set" replica_set request_id;
     ChangeCellRequest: "cell" cell request_id;
+    MoveToRegionRequest: "region" region request_id;
+    PreviewLossRequest: "region" region;
+    RejoinRegionRequest: "region" region request_id;
+    ReleaseTabletRequest: "tablet" tablet request_id;
     SetPreferredCellRequest: "replica-set" replica_set request_id;
     KillSessionRequest: "session" id;
     GetLogsRequest: "tablet" tablet;

@@ -29,6 +29,7 @@ pub(super) async fn change(
         is_drained: asked.is_drained,
         is_excluded: asked.is_excluded,
         coordinators: asked.coordinators.map(|it| it.addresses),
+        region: asked.region,
     };
     let make = move |core: &Core, id: &str, now| {
         cells::change(core.state(), core.members(), (&cell, &request), id, now)

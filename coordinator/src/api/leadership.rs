@@ -29,6 +29,11 @@ impl Leadership {
         Self { status, leads }
     }
 
+    /// Waits until this member leads, or its node has stopped.
+    pub async fn gained(mut self) {
+        drop(self.leads.wait_for(|leads| *leads).await);
+    }
+
     /// Waits until this member no longer leads.
     pub async fn lost(mut self) -> Status {
         match self.leads.wait_for(|leads| !leads).await {

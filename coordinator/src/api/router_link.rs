@@ -98,7 +98,7 @@ impl Link {
         loop {
             tokio::select! {
                 heard = self.next() => match heard? {
-                    router_message::What::Question(question) => self.handle(&users, question),
+                    router_message::What::Question(question) => self.handle((&users, &joined.name), question),
                     router_message::What::Answer(answer) => joined.requests.answered(answer),
                     router_message::What::Router(_) => {
                         return Err(Status::invalid_argument("the router sent its name twice"));
@@ -126,13 +126,17 @@ impl Link {
     }
 
     /// Handles a router's request in the background, so that its stream is not blocked.
-    fn handle(&self, users: &Arc<SqlUserRequests>, question: AgentRequest) {
+    fn handle(&self, (users, name): (&Arc<SqlUserRequests>, &str), question: AgentRequest) {
         let (id, outgoing) = (question.id, self.outgoing.clone());
         if let Some(What::FindDeadlocks(_) | What::Overload(_)) = question.what {
             let routers = &self.service.routers;
             match question.what {
                 Some(What::Overload(report)) => routers.overloads.note(users.link, report),
-                _ => self.service.deadlocks.start(routers),
+                _ => {
+                    self.service
+                        .deadlocks
+                        .start(name, routers, self.service.node.feed().current())
+                }
             }
             let answers = AgentAnswers {
                 id,

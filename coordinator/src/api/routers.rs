@@ -10,7 +10,7 @@ use std::{
 use prost::Message;
 use tokio::{
     sync::oneshot,
-    time::{Instant, timeout_at},
+    time::{Instant, sleep, timeout_at},
 };
 use vt_proto::wire::{AgentAnswer, AgentAnswers, AgentRequest, RouterAnswer, agent_request::What};
 
@@ -25,6 +25,9 @@ const LOGS_TIME_MAX: Duration = Duration::from_secs(10);
 const ASKS_MAX: usize = 32;
 /// The size limit of the combined answers; a caller accepts 4 MiB. Further rows are only counted.
 const ANSWERS_BYTES_MAX: usize = 3 << 20;
+/// A request to all routers goes to so many at a time, with a pause in between, so that reports still get through.
+const ASKED_TOGETHER_MAX: usize = 200;
+const ASKING_PAUSE: Duration = Duration::from_millis(40);
 
 struct OpenStream {
     name: String,
@@ -48,6 +51,7 @@ pub struct Routers {
 pub struct Joined {
     routers: Arc<Routers>,
     pub number: u64,
+    pub name: String,
     pub requests: Requests,
 }
 
@@ -71,12 +75,13 @@ impl Routers {
         inner.newest += 1;
         let number = inner.newest;
         let open = OpenStream {
-            name,
+            name: name.clone(),
             requests: sender,
         };
         inner.open.insert(number, open);
         Joined {
             routers: Arc::clone(self),
+            name,
             number,
             requests,
         }
@@ -87,7 +92,7 @@ impl Routers {
     }
 
     /// Sends the leader's own request to all routers whose name `is_wanted` accepts.
-    pub async fn ask(&self, what: What, is_wanted: impl Fn(&str) -> bool) -> AgentAnswers {
+    pub async fn ask(&self, what: What, is_wanted: impl Fn(&str) -> bool + Sync) -> AgentAnswers {
         let limit = match &what {
             What::Inspect(wanted) if wanted.logs => LOGS_TIME_MAX,
             _ => ANSWER_TIME_MAX,
@@ -98,7 +103,7 @@ impl Routers {
     pub async fn ask_within(
         &self,
         what: What,
-        is_wanted: impl Fn(&str) -> bool,
+        is_wanted: impl Fn(&str) -> bool + Sync,
         limit: Duration,
     ) -> AgentAnswers {
         let question = AgentRequest {
@@ -106,7 +111,21 @@ impl Routers {
             what: Some(what),
             ..AgentRequest::default()
         };
-        gather(self.send(question, |_, name| is_wanted(name)), limit).await
+        let send_after = |link| {
+            let is_wanted = |number, name: &str| number > link && is_wanted(name);
+            self.send(&question, is_wanted, ASKED_TOGETHER_MAX)
+        };
+        let mut asked = send_after(0);
+        let mut count = asked.len();
+        while count == ASKED_TOGETHER_MAX
+            && let Some(last) = asked.last().map(|it| it.link)
+        {
+            sleep(ASKING_PAUSE).await;
+            let more = send_after(last);
+            count = more.len();
+            asked.extend(more);
+        }
+        gather(asked, limit).await
     }
 
     /// Sends a request to the agent on one stream.
@@ -115,7 +134,7 @@ impl Routers {
             what: Some(what),
             ..AgentRequest::default()
         };
-        let asked = self.send(question, |number, _| number == link);
+        let asked = self.send(&question, |number, _| number == link, 1);
         gather(asked, limit).await.answers.pop()?.answer
     }
 
@@ -126,14 +145,15 @@ impl Routers {
 
     /// Sends a router's request to all other routers.
     fn ask_others(&self, own: u64, question: AgentRequest) -> Vec<PendingAnswer> {
-        self.send(question, |number, _| number != own)
+        self.send(&question, |number, _| number != own, usize::MAX)
     }
 
     /// Sends a request to the wanted routers. A request about one session goes only to that session's router.
     fn send(
         &self,
-        question: AgentRequest,
+        question: &AgentRequest,
         is_wanted: impl Fn(u64, &str) -> bool,
+        most: usize,
     ) -> Vec<PendingAnswer> {
         let only = match &question.what {
             Some(What::End(end)) => Some(end.link),
@@ -147,6 +167,7 @@ impl Routers {
             .filter(|(number, open)| is_wanted(**number, &open.name));
         others
             .filter(|(number, _)| only.is_none_or(|only| only == **number))
+            .take(most)
             .map(|(number, open)| PendingAnswer {
                 router: open.name.clone(),
                 link: *number,

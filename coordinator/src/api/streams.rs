@@ -23,7 +23,7 @@ use super::{
     requests::{RequestSender, Requests, channel},
 };
 
-/// After this long without a report, another host may take over the alias. Agents report several times a second.
+/// After this long without a report that was due, another host may take over the alias.
 const HELD: Duration = Duration::from_secs(3);
 
 /// The limit of requests queued for one agent, and also of unanswered ones. Many schema changes may be checked at once.
@@ -112,7 +112,7 @@ impl Streams {
     /// Sends a request to the agent of one tablet, and waits for the answer. The agent's error becomes the status.
     pub async fn ask(&self, alias: &TabletAlias, what: What) -> Result<AgentAnswer, Status> {
         let limit = match what {
-            What::CheckWorkflow(_) => CHECK_TIMEOUT,
+            What::CheckWorkflow(_) | What::SaveLost(_) | What::ReadCommitSteps(_) => CHECK_TIMEOUT,
             _ => ANSWER_TIMEOUT,
         };
         let request = AgentRequest {

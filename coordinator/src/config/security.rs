@@ -91,13 +91,7 @@ fn limits(root: &mut Section) -> Limits {
             &mut limits.connections_per_address,
         ),
     ] {
-        match section.table.remove(key) {
-            None => {}
-            Some(Value::Integer(number)) if number > 0 => {
-                *limit = usize::try_from(number).unwrap_or(usize::MAX);
-            }
-            Some(_) => section.mistake(key, "it must be a positive integer"),
-        }
+        *limit = section.positive(key).unwrap_or(*limit);
     }
     root.mistakes.extend(section.finish());
     limits

@@ -6,9 +6,8 @@ use tokio::{
     sync::{mpsc, oneshot, watch},
     time::timeout,
 };
-use vt_coordinator_core::{Core, consensus::member::Token, log::command::Command};
+use vt_coordinator_core::{Core, TICK_MS, consensus::member::Token, log::command::Command};
 use vt_proto::{
-    desired::Desired,
     epoch::Revision,
     ids::TabletAlias,
     report::Report,
@@ -16,7 +15,10 @@ use vt_proto::{
     wire::MemberMessage,
 };
 
-use super::{changes::Changes, published::Published};
+use super::{
+    changes::Changes,
+    published::{Orders, Published},
+};
 use crate::{routing_feed::RoutingFeed, storage::Space};
 
 pub use vt_coordinator_core::consensus::member::{
@@ -68,6 +70,7 @@ pub(super) enum Request {
     },
     Report(Box<Report>),
     StreamEnded(TabletAlias),
+    Pulse,
     Relayed(Arc<RoutingSnapshot>),
 }
 
@@ -325,9 +328,15 @@ impl Handle {
         self.space.clone()
     }
 
-    /// The newest desired state of an agent, None before there is one from this leader.
-    pub fn desired(&self, alias: &TabletAlias) -> watch::Receiver<Option<Arc<Desired>>> {
-        self.published.desired(alias)
+    /// Shows the node that reports get through, until it stops. It must run on the threads that read them.
+    pub async fn send_pulses(self) {
+        while self.requests.send(Request::Pulse).await.is_ok() {
+            tokio::time::sleep(Duration::from_millis(TICK_MS)).await;
+        }
+    }
+
+    pub fn orders(&self, alias: &TabletAlias) -> watch::Receiver<Orders> {
+        self.published.orders(alias)
     }
 
     /// The recent changes of this member's records.

@@ -1,20 +1,12 @@
 //! Finds the prepares, decisions and commits of atomic commits in archived events.
 
-use vt_coordinator_core::backup::whole_commits::{Mark, XaStep};
+use vt_coordinator_core::backup::whole_commits::Mark;
 use vt_proto::{
-    atomic_commit::{CommitId, DECISIONS, SCHEMA, Xid, has_receipts, participants},
+    atomic_commit::{DECISIONS, SCHEMA},
     gtid::GtidSet,
 };
-use vt_store::{Segment, Transaction};
-use vt_wire::{
-    Malformed,
-    binlog::{
-        EventHeader,
-        rows::{Rows, TableMap, is_insert, is_xa_prepare},
-        stream::{Event, Payload, StreamReader},
-        xa::XaStatement,
-    },
-};
+use vt_store::{Segment, StepReader, Transaction};
+use vt_wire::Malformed;
 
 /// Whether an archived transaction may be a step of an atomic commit: its index entry names the decisions table, or may
 /// be incomplete. XA COMMIT, XA ROLLBACK and compressed transactions have no tables in the index.
@@ -32,12 +24,9 @@ pub struct Finder {
     /// The first transaction that could not be read. It may be a step of an atomic commit.
     unreadable: Option<(GtidSet, Malformed)>,
     seen: GtidSet,
-    reader: StreamReader,
+    steps: StepReader,
     /// The transaction that is partly read, and continues in the next segment.
     open: GtidSet,
-    branch: Option<Xid>,
-    decisions: Option<TableMap>,
-    found: Option<(CommitId, XaStep)>,
 }
 
 impl Finder {
@@ -46,14 +35,13 @@ impl Finder {
         for entry in &segment.entries {
             let (events, transaction) = (rest.split_off(..entry.length), &entry.transaction);
             if starts_transaction(events) {
-                (self.reader, self.branch, self.decisions, self.found) = Default::default();
-                drop(self.reader.take(&segment.format));
+                self.steps = StepReader::new(&segment.format);
             } else if self.open != transaction.gtid {
                 // The transaction began before the first segment, so it is too old to matter.
                 continue;
             }
             let events = events.ok_or(Malformed("segment shorter than its index says"));
-            let read = events.and_then(|it| self.read(it));
+            let read = events.and_then(|it| self.steps.read(it));
             let is_read = read.is_ok();
             if let Err(error) = read
                 && counted.contains(&transaction.gtid)
@@ -69,7 +57,7 @@ impl Finder {
             let gtid = &transaction.gtid;
             if is_read
                 && entry.ends
-                && let Some((id, step)) = self.found.take()
+                && let Some((id, step)) = self.steps.take_found()
                 && counted.contains(gtid)
                 && !self.seen.contains(gtid)
             {
@@ -91,86 +79,6 @@ impl Finder {
             None => Ok(self.marks),
         }
     }
-
-    fn read(&mut self, mut events: &[u8]) -> Result<(), Malformed> {
-        while !events.is_empty() {
-            let length = EventHeader::parse(events)?.length as usize;
-            let event = events
-                .split_off(..length)
-                .ok_or(Malformed("event cut short"))?;
-            let sums = self.reader.has_checksums();
-            let found = self.reader.take(event)?;
-            self.note(&found, event, sums)?;
-            if let Some(mut payload) = Payload::open(event, sums)? {
-                while let Some((found, event)) = payload.next_event()? {
-                    self.note(&found, event, false)?;
-                }
-            }
-        }
-        Ok(())
-    }
-
-    fn note(&mut self, found: &Event<'_>, event: &[u8], sums: bool) -> Result<(), Malformed> {
-        match *found {
-            Event::Statement { text, .. } => match XaStatement::parse(text) {
-                Some(XaStatement::Start(name)) => self.branch = Xid::of_logged(name),
-                Some(XaStatement::Rollback(name)) => {
-                    self.found = Xid::of_logged(name).map(|it| (it.id, XaStep::Rollback));
-                }
-                Some(XaStatement::Commit(name)) => {
-                    self.found = Xid::of_logged(name).map(|it| {
-                        (
-                            it.id,
-                            XaStep::Commit {
-                                decider: it.decider,
-                            },
-                        )
-                    });
-                }
-                _ => {}
-            },
-            Event::Table { schema, table }
-                if (schema, table) == (SCHEMA.as_bytes(), DECISIONS.as_bytes()) =>
-            {
-                self.decisions = Some(TableMap::parse(event, sums)?);
-            }
-            Event::Inside if is_xa_prepare(event) => {
-                self.found = self.branch.take().map(|it| {
-                    (
-                        it.id,
-                        XaStep::Prepare {
-                            decider: it.decider,
-                        },
-                    )
-                });
-            }
-            Event::Inside if is_insert(event) => self.read_decision(event, sums)?,
-            _ => {}
-        }
-        Ok(())
-    }
-
-    fn read_decision(&mut self, event: &[u8], sums: bool) -> Result<(), Malformed> {
-        let Some(table) = &self.decisions else {
-            return Ok(());
-        };
-        let Some(rows) = Rows::parse(event, sums)?.filter(|it| it.table_id == table.id) else {
-            return Ok(());
-        };
-        rows.each_partial_image(table, |row| {
-            // Rows without participants are no commit decisions (they note a branch or a rollback).
-            if let [Some(id), Some(sets), ..] = row
-                && !sets.is_empty()
-            {
-                let step = XaStep::Decision {
-                    participants: participants(sets),
-                    has_receipts: has_receipts(sets),
-                };
-                self.found = CommitId::parse(id).map(|id| (id, step));
-            }
-            Ok(())
-        })
-    }
 }
 
 /// Whether these events start a transaction. A new archiver repeats a transaction from its beginning.
@@ -180,8 +88,12 @@ fn starts_transaction(events: Option<&[u8]>) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use vt_proto::atomic_commit::{XaStep, participants};
     use vt_store::Entry;
-    use vt_wire::binlog::MAGIC;
+    use vt_wire::binlog::{
+        EventHeader, MAGIC,
+        stream::{Event, StreamReader},
+    };
 
     use super::*;
 

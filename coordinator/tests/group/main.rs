@@ -58,6 +58,7 @@ fn config(id: u64, directory: &Path, grpc: &[SocketAddr], http: &[SocketAddr]) -
         members: (1..).zip(grpc.iter().map(ToString::to_string)).collect(),
         tls: None,
         limits: Limits::default().plaintext(),
+        quiet_from_tablets: vt_coordinator_core::QUIET_FROM_TABLETS,
         log_format: LogFormat::Text,
         log_filter: "info".to_owned(),
     }

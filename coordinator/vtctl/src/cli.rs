@@ -100,6 +100,8 @@ mod tests {
         "cell drain zone2 --no-wait",
         "cell set zone1 --coordinator c1.example --coordinator c2.example:15100",
         "cluster balance --dry-run",
+        "cell set zone1 --region east",
+        "region failover --to west --accept-loss",
         "replica-set set main --prefer-cell zone1",
         "tablet delete zone1-103 --accept-loss",
         "backup export shop@replica shop.sql",

@@ -22,6 +22,7 @@ pub mod local;
 pub mod lost;
 pub mod pki;
 pub mod queries;
+pub mod region;
 pub mod replica_set;
 pub mod restore;
 pub mod schema;
@@ -92,6 +93,9 @@ pub enum Command {
     /// List, drain and exclude cells (availability zones)
     #[command(subcommand)]
     Cell(cell::Command),
+    /// Move the primaries to a standby region, and take a lost region back
+    #[command(subcommand)]
+    Region(region::Command),
     /// Create, schedule and verify backups
     #[command(subcommand)]
     Backup(backup::Command),
@@ -178,6 +182,7 @@ pub async fn run(command: Command, global: &Global) -> anyhow::Result<()> {
         Command::User(command) => user::run(command, global).await,
         Command::Host(command) => host::run(command, global).await,
         Command::Cell(command) => cell::run(command, global).await,
+        Command::Region(command) => region::run(command, global).await,
         Command::Backup(command) => backup::run(command, global).await,
         Command::Restore(command) => restore::run(command, global).await,
         Command::Archive(command) => archive::run(command, global).await,

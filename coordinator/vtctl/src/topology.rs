@@ -184,6 +184,11 @@ pub struct ReplicaSet {
     /// The uuid of the MySQL server that accepts writes in the current epoch (the current primary's term).
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub writer: Option<String>,
+    /// The tablets that a forced move to another region has left behind.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub stranded: Vec<String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub forced_epoch: Option<u64>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub history: Vec<FinishedEpoch>,
 }
@@ -392,6 +397,8 @@ impl ReplicaSet {
             locked_out: set.locked_out,
             given_up: (set.given_up > 0).then_some(set.given_up),
             writer: unless_empty(set.writer),
+            stranded: set.stranded,
+            forced_epoch: (set.forced_epoch > 0).then_some(set.forced_epoch),
             history: set.history,
         }
     }

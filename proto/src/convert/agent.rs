@@ -23,7 +23,7 @@ messages! {
         confirmed, locked_out, write_probe, disk_probe, lost, lost_left_out, stop_asked,
         mysql_version, committing, knows_users, has_keyspace_accounts, atomic_commits, not_copied,
         lacks_rows, starved, load, lock_queue, differing_tables, followed, tasks with understood,
-        workflows,
+        workflows, quiet_ms,
     }
     Replication {
         io, sql, source, heartbeat_age_ms, lag_ms, error, source_uuid, stuck, applier_error,

@@ -19,7 +19,7 @@ use crate::{
 messages! {
     Endpoint { host with not_empty, port }
     Cell { name }
-    CellPolicy { cell, is_drained, is_excluded, coordinators }
+    CellPolicy { cell, is_drained, is_excluded, coordinators, region, is_lost }
     PreferredCell { replica_set as set, cell }
     Keyspace { name, online_ddl, transaction_mode }
     Shard { keyspace, range, replica_set }
@@ -28,7 +28,7 @@ messages! {
     Leaving { acker, silent }
     ReplicaSet {
         history with bounded, name, epoch, phase, primary, durability, ackers, start_gtid,
-        restart_after, leaving, raising, locked_out, given_up, writer,
+        restart_after, leaving, raising, locked_out, given_up, writer, stranded, forced_epoch,
     }
     VschemaTable { table with not_empty, keyspace, spec_json }
     Drain { tablet as alias }
@@ -237,6 +237,8 @@ mod tests {
             locked_out: ["zone1-102".parse().unwrap()].into(),
             given_up: 1,
             writer: Some("3e11fa47-71ca-11e1-9e33-c80aa9429562".to_owned()),
+            stranded: ["zone2-103".parse().unwrap()].into(),
+            forced_epoch: Epoch(2),
             history: vec![FinishedEpoch {
                 epoch: Epoch(2),
                 primary: "zone1-101".parse().unwrap(),

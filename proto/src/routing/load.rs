@@ -2,6 +2,7 @@
 
 use super::{KeyspaceRoute, ReplicaSetRoute, RoutingSnapshot, ServingState};
 use crate::{
+    ids::TabletAlias,
     topology::{Endpoint, TabletKind},
     wire::ServerLoad,
 };
@@ -19,7 +20,7 @@ impl ReplicaSetRoute {
         busy.map_or(ServerLoad::Normal, |it| it.load())
     }
 
-    fn reason_to_throttle(&self) -> Option<String> {
+    fn reason_to_throttle(&self, is_standby: impl Fn(&TabletAlias) -> bool) -> Option<String> {
         let name = &self.name;
         let serving = self
             .primary
@@ -31,8 +32,8 @@ impl ReplicaSetRoute {
         if self.load_of(primary) != ServerLoad::Normal {
             return Some(format!("the primary of {name} is overloaded"));
         }
-        // A replica that does not replicate gains nothing from waiting, and one of the kind rdonly acknowledges nothing.
-        let mut replicas = self.replicas.iter();
+        // A replica that does not replicate gains nothing from waiting, and no failover waits for an rdonly or a standby.
+        let mut replicas = self.replicas.iter().filter(|it| !is_standby(&it.alias));
         let behind = replicas.find(|it| {
             it.healthy && it.kind == TabletKind::Replica && it.lag_ms >= Some(THROTTLE_LAG_MS)
         })?;
@@ -43,8 +44,13 @@ impl ReplicaSetRoute {
 impl RoutingSnapshot {
     /// Why a batch job should not write to this keyspace now. `None` if it may.
     pub fn reason_to_throttle(&self, keyspace: &KeyspaceRoute) -> Option<String> {
+        let is_standby =
+            |it: &TabletAlias| self.cell_policy(it.cell()).is_some_and(|it| it.is_excluded);
         let mut shards = keyspace.shards.iter();
-        shards.find_map(|it| self.replica_set(&it.replica_set)?.reason_to_throttle())
+        shards.find_map(|it| {
+            self.replica_set(&it.replica_set)?
+                .reason_to_throttle(is_standby)
+        })
     }
 }
 
@@ -99,9 +105,13 @@ mod tests {
             ),
         ] {
             assert_eq!(
-                set(kind, lag_ms, busy).reason_to_throttle().as_deref(),
+                set(kind, lag_ms, busy)
+                    .reason_to_throttle(|_| false)
+                    .as_deref(),
                 reason
             );
         }
+        let standby = set(TabletKind::Replica, Some(9_000), "a-2");
+        assert_eq!(standby.reason_to_throttle(|_| true), None);
     }
 }

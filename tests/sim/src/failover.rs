@@ -7,6 +7,7 @@
 
 mod ackers;
 mod agents;
+mod cell_faults;
 mod coordinators;
 mod deposed;
 mod disk;
@@ -18,6 +19,7 @@ mod injure;
 mod mysqld;
 mod network;
 mod outcome;
+mod pace;
 mod plan;
 mod replication;
 mod sabotage;

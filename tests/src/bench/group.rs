@@ -61,7 +61,10 @@ impl Group {
             let configuration = home.join("coordinator.toml");
             let security = if tls {
                 let [certificate, key, ca] = pki::paths(&directory_of_pki, position);
-                format!("[tls]\ncertificate = {certificate:?}\nkey = {key:?}\nca = {ca:?}")
+                // All clients have the same address here.
+                format!(
+                    "[tls]\ncertificate = {certificate:?}\nkey = {key:?}\nca = {ca:?}\n[limits]\nconnections_per_address = 32768"
+                )
             } else {
                 "plaintext = true".to_owned()
             };
@@ -183,6 +186,16 @@ impl Group {
             }
             sleep(ASK_AGAIN).await;
         }
+        Ok(())
+    }
+
+    pub fn kill(&mut self, position: usize) -> anyhow::Result<()> {
+        let mut child = self.members[position]
+            .child
+            .take()
+            .context("it does not run")?;
+        child.kill()?;
+        child.wait()?;
         Ok(())
     }
 

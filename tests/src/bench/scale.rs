@@ -1,22 +1,21 @@
-//! Benchmarks coordinators with many tablets. Agents and routers are simulated in this process, each with its own
-//! connection as in production. It measures the members' resource use, and how soon a new epoch reaches everyone.
+//! Benchmarks coordinators with many tablets: how soon all are served, what that costs, and how failovers go when the
+//! leader or a whole cell is lost. Tablets and routers are simulated, each with its own connections and with TLS.
 
 use std::{
     collections::BTreeMap,
-    sync::{Arc, atomic::Ordering},
-    time::Duration,
+    time::{Duration, SystemTime},
 };
 
 use anyhow::{Context, bail};
-use tokio::{
-    task::JoinSet,
-    time::{Instant, sleep},
-};
+use tokio::time::{Instant, sleep};
 use tonic::transport::Channel;
-use vt_proto::wire::{self, admin_client::AdminClient};
+use vt_proto::{
+    ids::TabletAlias,
+    wire::{self, admin_client::AdminClient},
+};
 
 use super::{
-    agents,
+    agents::{self, TABLETS_PER_SET},
     group::Group,
     ours::Ours,
     process,
@@ -24,25 +23,25 @@ use super::{
     run::{Plan, say},
 };
 
-mod agent;
+mod fleet;
 mod router;
 
-use agent::{Agent, Fleet};
+use fleet::Fleet;
 use router::Routers;
 
-/// How long all agents may take to register and all replica sets to have a primary.
-const FORMING_TIMEOUT: Duration = Duration::from_secs(180);
-const LOOK_AGAIN: Duration = Duration::from_millis(100);
-/// The work caused by registration has finished after this long.
-const SETTLE: Duration = Duration::from_secs(5);
+/// The agents have opened their connections to the followers after this long.
+const SETTLE: Duration = Duration::from_secs(95);
+/// A false failover that a fault has caused would have begun within this time.
+const AFTERMATH: Duration = Duration::from_secs(15);
 /// The pause between two switchovers.
 const PAUSE: Duration = Duration::from_millis(200);
 /// How long a switchover may take to begin and to end.
 const SWITCHOVER_TIMEOUT: Duration = Duration::from_secs(10);
-/// The limit for listing audit events: high enough to get all that the coordinators keep.
-const EVENTS_READ: u32 = 10_000;
+/// So many of the newest audit events are summed up.
+const EVENTS_READ: u32 = 2_000;
 const REASONS_SHOWN: usize = 12;
 const POLL: Duration = Duration::from_millis(10);
+const CORE: &str = "% of a core";
 
 /// The parameters of the scale benchmark.
 #[derive(Clone, Debug)]
@@ -50,167 +49,252 @@ pub struct Size {
     pub tablets: usize,
     pub routers: usize,
     pub switchovers: usize,
-    /// The interval between an agent's reports.
-    pub period: Duration,
     /// How long CPU time is measured.
     pub window: Duration,
+}
+
+struct Trial {
+    group: Group,
+    fleet: Fleet,
+    routers: Routers,
+    sets: usize,
+    figures: Vec<Figure>,
 }
 
 /// Runs the scale benchmark on a new group that no other benchmark has used.
 pub async fn run(plan: &Plan) -> anyhow::Result<Vec<Figure>> {
     let size = &plan.scale;
-    let sets = size.tablets.div_ceil(agents::TABLETS_PER_SET);
-    say(&format!(
-        "{} tablets in {sets} replica sets, a report each {:?}",
-        size.tablets, size.period
-    ));
-    let group = Group::ours(&plan.coordinator, &plan.directory.join("scale"), plan.tls)?;
-    let leader = group.leader::<Ours>().await?;
-    let mut admin = AdminClient::new(group.doors()[leader].connect().await?);
-    let term = view(&mut admin).await?.term;
-    let fleet = Arc::new(Fleet::new(group.doors(), size.tablets, size.period));
+    let sets = size.tablets.div_ceil(TABLETS_PER_SET);
+    let tablets = sets * TABLETS_PER_SET;
+    say(&format!("{tablets} tablets in {sets} replica sets"));
+    let group = Group::ours(&plan.coordinator, &plan.directory.join("scale"), true)?;
+    let term = view(&mut leader(&group).await?.1).await?.term;
     let began = Instant::now();
-    let mut crowd = JoinSet::new();
-    for number in 0..size.tablets {
-        crowd.spawn(Agent::new(fleet.clone(), number).run());
-    }
-    let formed = form(&fleet, sets, began).await;
-    let forming = formed.with_context(|| describe(&group, &fleet))?;
-    say(&format!(
-        "all have a primary after {forming:.1?}; {}",
-        describe(&group, &fleet)
-    ));
-    let leader = group.leader::<Ours>().await?;
-    let mut admin = AdminClient::new(group.doors()[leader].connect().await?);
-    let elections = view(&mut admin).await?.term - term;
-    let mut routers = Routers::open(&group.doors(), size.routers).await?;
+    let fleet = Fleet::start(
+        &plan.coordinator.with_file_name("bench_fleet"),
+        &group,
+        tablets,
+    )?;
+    let routers = Routers::start(&group.doors(), size.routers);
+    let mut trial = Trial {
+        group,
+        fleet,
+        routers,
+        sets,
+        figures: Vec::new(),
+    };
+    let routers = &trial.routers;
+    let served = trial.fleet.seconds_until(began, |it| {
+        (it.connected, it.primaries) == (tablets, sets) && routers.are_served()
+    });
+    let served = served.await?;
+    trial.note(
+        "start until all tablets and routers are served",
+        "s",
+        served,
+        Goal::AtMost(30.0),
+    );
     sleep(SETTLE).await;
-    let shares = window(&group, size.window).await?;
-    let resident_mib = group.resident_mib()?;
-    say(&format!(
-        "resident: {resident_mib:.0?} MiB, busy: {shares:.1?} %, member {leader} leads"
-    ));
-    let mut news_ms = Vec::new();
-    for turn in 0..size.switchovers {
-        let set = (turn * 97) % sets;
-        let one = switchover(&mut admin, &fleet, &mut routers, set).await;
-        let failed = || format!("switchover {turn}: {}", describe(&group, &fleet));
-        news_ms.push(one.with_context(failed)?);
-        sleep(PAUSE).await;
-    }
-    say(&describe(&group, &fleet));
-    for (count, message) in told(&mut admin).await? {
+    trial.measure_rest(size.window).await?;
+    trial.measure_switchovers(size).await?;
+    let elections = view(&mut leader(&trial.group).await?.1).await?.term - term;
+    trial.note(
+        "changes of the leader until then",
+        "",
+        elections as f64,
+        Goal::AtMost(0.0),
+    );
+    trial.kill_leader().await?;
+    trial.lose_cell().await?;
+    for (count, message) in told(leader(&trial.group).await?.1).await? {
         say(&format!("{count} times: {message}"));
     }
-    let found = ScaleResult {
-        leader,
-        forming,
-        elections,
-        shares,
-        resident_mib,
-        news_ms,
-        revoked: fleet.revoked.load(Ordering::Relaxed),
-    };
-    Ok(figures(size, found))
-}
-
-/// The results of the scale benchmark.
-struct ScaleResult {
-    leader: usize,
-    forming: Duration,
-    elections: u64,
-    /// Each member's CPU use, in percent of a core.
-    shares: Vec<f64>,
-    resident_mib: Vec<f64>,
-    news_ms: Vec<f64>,
-    /// How many failover orders the agents got, although no tablet failed.
-    revoked: u64,
-}
-
-fn figures(size: &Size, found: ScaleResult) -> Vec<Figure> {
-    let followers = |values: &[f64]| {
-        let others = values.iter().enumerate();
-        let others = others.filter(|(position, _)| *position != found.leader);
-        others.map(|(_, value)| *value).fold(0.0, f64::max)
-    };
-    let (leader, told) = (found.leader, Goal::None);
-    let (core, mib) = ("% of a core", "MiB");
-    let longest = found.news_ms.iter().copied().fold(0.0, f64::max);
-    let news = format!(
-        "a primary's last report until the last of {} routers has the new epoch",
-        size.routers
-    );
-    let busiest = found.shares[leader];
-    let largest = found.resident_mib[leader];
-    let rows = [
-        (
-            "processor time of the leader",
-            core,
-            busiest,
-            Goal::AtMost(100.0),
-        ),
-        (
-            "processor time of a follower",
-            core,
-            followers(&found.shares),
-            told,
-        ),
-        (
-            "resident memory of the leader",
-            mib,
-            largest,
-            Goal::AtMost(300.0),
-        ),
-        (
-            "resident memory of a follower",
-            mib,
-            followers(&found.resident_mib),
-            told,
-        ),
-        (&format!("{news}, p50"), "ms", median(found.news_ms), told),
-        (&format!("{news}, longest"), "ms", longest, told),
-        (
-            "start until all replica sets have a primary",
-            "s",
-            found.forming.as_secs_f64(),
-            told,
-        ),
-        (
-            "changes of leaders by then",
-            "",
-            found.elections as f64,
-            Goal::AtMost(0.0),
-        ),
-        (
-            "orders of a failover, though nobody died",
-            "",
-            found.revoked as f64,
-            Goal::AtMost(0.0),
-        ),
-    ];
-    let tablets = size.tablets;
-    let figure = |(what, unit, ours, goal): (&str, _, _, _)| Figure {
-        metric: format!("{tablets} tablets: {what}"),
-        unit,
-        ours,
-        peer: None,
-        goal,
-    };
-    rows.into_iter().map(figure).collect()
-}
-
-/// Waits until every replica set has an open primary; returns how long that took.
-async fn form(fleet: &Fleet, sets: usize, began: Instant) -> anyhow::Result<Duration> {
-    loop {
-        sleep(LOOK_AGAIN).await;
-        let primaries = fleet.primaries.load(Ordering::Relaxed);
-        if primaries == sets && fleet.attached.load(Ordering::Relaxed) == fleet.tablets {
-            return Ok(began.elapsed());
-        }
-        if began.elapsed() > FORMING_TIMEOUT {
-            bail!("{primaries} of {sets} replica sets have a primary after {FORMING_TIMEOUT:?}");
-        }
+    for figure in &mut trial.figures {
+        figure.metric = format!("{} tablets: {}", size.tablets, figure.metric);
     }
+    Ok(trial.figures)
+}
+
+impl Trial {
+    fn note(&mut self, what: &str, unit: &'static str, ours: f64, goal: Goal) {
+        say(&format!("{what}: {ours:.1} {unit}"));
+        let (metric, peer) = (what.to_owned(), None);
+        self.figures.push(Figure {
+            metric,
+            unit,
+            ours,
+            peer,
+            goal,
+        });
+    }
+
+    async fn measure_rest(&mut self, length: Duration) -> anyhow::Result<()> {
+        let leader = leader(&self.group).await?.0;
+        let shares = window(&self.group, length).await?;
+        let measured = [
+            ("processor time", CORE, shares, 50.0),
+            ("resident memory", "MiB", self.group.resident_mib()?, 300.0),
+        ];
+        for (what, unit, mut values, goal) in measured {
+            self.note(
+                &format!("{what} of the leader"),
+                unit,
+                values.remove(leader),
+                Goal::AtMost(goal),
+            );
+            self.note(
+                &format!("{what} of a follower"),
+                unit,
+                values.into_iter().fold(0.0, f64::max),
+                Goal::None,
+            );
+        }
+        Ok(())
+    }
+
+    async fn measure_switchovers(&mut self, size: &Size) -> anyhow::Result<()> {
+        let (mut admin, mut news_ms) = (leader(&self.group).await?.1, Vec::new());
+        for turn in 0..size.switchovers {
+            let one = self.switchover(&mut admin, (turn * 97) % self.sets).await;
+            news_ms.push(one.with_context(|| format!("switchover {turn}"))?);
+            sleep(PAUSE).await;
+        }
+        let news = format!(
+            "a primary's last report until the last of {} routers has the new epoch",
+            size.routers
+        );
+        let longest = news_ms.iter().copied().fold(0.0, f64::max);
+        self.note(&format!("{news}, p50"), "ms", median(news_ms), Goal::None);
+        self.note(&format!("{news}, longest"), "ms", longest, Goal::None);
+        Ok(())
+    }
+
+    /// Returns the milliseconds from the old primary's read-only report, which triggers the new epoch, until the last
+    /// router has that epoch.
+    async fn switchover(
+        &mut self,
+        admin: &mut AdminClient<Channel>,
+        set: usize,
+    ) -> anyhow::Result<f64> {
+        let name = agents::replica_set(set * TABLETS_PER_SET);
+        let before = one(admin, &name).await?.replica_set;
+        self.routers.expect(
+            &name,
+            before.context("a view without its record")?.epoch + 1,
+        );
+        let request = wire::SwitchoverRequest {
+            replica_set: name.clone(),
+            ..wire::SwitchoverRequest::default()
+        };
+        admin.switchover(request).await?;
+        self.routers.all().await?;
+        let (last_us, began) = (
+            SystemTime::UNIX_EPOCH.elapsed()?.as_micros() as f64,
+            Instant::now(),
+        );
+        while !one(admin, &name).await?.serving {
+            if began.elapsed() > SWITCHOVER_TIMEOUT {
+                bail!("{name} is not stable after its switchover");
+            }
+            sleep(POLL).await;
+        }
+        Ok((last_us - self.fleet.tell("count").await?.demoted_unix_us as f64) / 1e3)
+    }
+
+    /// A primary's host dies at the same moment. It is in the cell that is lost next, so that its replica set survives that.
+    async fn kill_leader(&mut self) -> anyhow::Result<()> {
+        let (leader, mut admin) = leader(&self.group).await?;
+        let mut victim = None;
+        for set in (0..self.sets).rev() {
+            let record = one(&mut admin, &agents::replica_set(set * TABLETS_PER_SET))
+                .await?
+                .replica_set;
+            let primary: TabletAlias = record
+                .context("a view without its record")?
+                .primary
+                .parse()?;
+            victim = Some(primary.uid() as usize - 1).filter(|it| it % TABLETS_PER_SET == 0);
+            if victim.is_some() {
+                break;
+            }
+        }
+        let (sets, began) = (self.sets, Instant::now());
+        self.group.kill(leader)?;
+        self.fleet
+            .tell(&format!(
+                "dead {}",
+                victim.context("no primary is in the first cell")?
+            ))
+            .await?;
+        self.fleet
+            .seconds_until(began, |it| it.primaries < sets)
+            .await?;
+        let replaced = self
+            .fleet
+            .seconds_until(began, |it| it.primaries == sets)
+            .await?;
+        self.note(
+            "the leader and a primary die, until that is replaced",
+            "s",
+            replaced,
+            Goal::AtMost(3.0),
+        );
+        let back = self
+            .fleet
+            .seconds_until(began, |it| it.connected == sets * TABLETS_PER_SET - 1)
+            .await?;
+        self.note(
+            "the same, until all tablets report to the new leader",
+            "s",
+            back,
+            Goal::None,
+        );
+        sleep(AFTERMATH).await;
+        self.group.start(leader)?;
+        sleep(AFTERMATH).await;
+        Ok(())
+    }
+
+    async fn lose_cell(&mut self) -> anyhow::Result<()> {
+        let (sets, before) = (self.sets, self.fleet.tell("count").await?.false_failovers);
+        self.note(
+            "false failovers until then",
+            "",
+            before as f64,
+            Goal::AtMost(0.0),
+        );
+        let began = Instant::now();
+        self.fleet.freeze(0).await?;
+        let before = self.fleet.tell("count").await?.false_failovers;
+        let replaced = self
+            .fleet
+            .seconds_until(began, |it| it.primaries == sets)
+            .await?;
+        self.note(
+            "a cell falls silent, until all replica sets have a primary",
+            "s",
+            replaced,
+            Goal::AtMost(10.0),
+        );
+        sleep(AFTERMATH).await;
+        let more = self.fleet.tell("count").await?.false_failovers - before;
+        self.note(
+            "false failovers in the other cells",
+            "",
+            more as f64,
+            Goal::AtMost(0.0),
+        );
+        Ok(())
+    }
+}
+
+/// The leader's position, and a client of it.
+async fn leader(group: &Group) -> anyhow::Result<(usize, AdminClient<Channel>)> {
+    let leader = group.leader::<Ours>().await?;
+    Ok((
+        leader,
+        AdminClient::new(group.doors()[leader].connect().await?),
+    ))
 }
 
 async fn view(admin: &mut AdminClient<Channel>) -> anyhow::Result<wire::ClusterView> {
@@ -236,48 +320,13 @@ async fn window(group: &Group, length: Duration) -> anyhow::Result<Vec<f64>> {
         .collect())
 }
 
-/// Requests one switchover. Returns the milliseconds from the old primary's read-only report, which triggers the new
-/// epoch, until the last router has that epoch.
-async fn switchover(
-    admin: &mut AdminClient<Channel>,
-    fleet: &Fleet,
-    routers: &mut Routers,
-    set: usize,
-) -> anyhow::Result<f64> {
-    let name = agents::replica_set(set * agents::TABLETS_PER_SET);
-    let before = one(admin, &name).await?;
-    routers.expect(
-        &name,
-        before
-            .replica_set
-            .context("a view without its record")?
-            .epoch
-            + 1,
-    );
-    fleet.demoted();
-    let request = wire::SwitchoverRequest {
-        replica_set: name.clone(),
-        ..wire::SwitchoverRequest::default()
-    };
-    admin.switchover(request).await?;
-    let last = routers.all().await?;
-    let demoted = fleet.demoted().context("no primary was demoted")?;
-    let began = Instant::now();
-    while !one(admin, &name).await?.serving {
-        if began.elapsed() > SWITCHOVER_TIMEOUT {
-            bail!("{name} is not stable after its switchover");
-        }
-        sleep(POLL).await;
-    }
-    Ok((last - demoted).as_secs_f64() * 1e3)
-}
-
 /// Counts the group's event messages, most frequent first. Messages that differ only in numbered names count as one.
-async fn told(admin: &mut AdminClient<Channel>) -> anyhow::Result<Vec<(usize, String)>> {
+async fn told(admin: AdminClient<Channel>) -> anyhow::Result<Vec<(usize, String)>> {
     let request = wire::ListEventsRequest {
         limit: EVENTS_READ,
         ..wire::ListEventsRequest::default()
     };
+    let mut admin = admin.max_decoding_message_size(usize::MAX);
     let events = admin.list_events(request).await?.into_inner().events;
     let mut counts = BTreeMap::<String, usize>::new();
     for event in events.into_iter().filter_map(|view| view.event) {
@@ -314,16 +363,4 @@ async fn one(admin: &mut AdminClient<Channel>, name: &str) -> anyhow::Result<wir
         .into_iter()
         .next()
         .with_context(|| format!("no replica set {name}"))
-}
-
-fn describe(group: &Group, fleet: &Fleet) -> String {
-    let count = |number: &std::sync::atomic::AtomicU64| number.load(Ordering::Relaxed);
-    format!(
-        "{} attached, {} streams lost, {} attempts failed, {} orders of a failover, resident {:.0?} MiB",
-        fleet.attached.load(Ordering::Relaxed),
-        count(&fleet.lost),
-        count(&fleet.refused),
-        count(&fleet.revoked),
-        group.resident_mib().unwrap_or_default(),
-    )
 }

@@ -40,8 +40,7 @@ fn start() -> anyhow::Result<()> {
         scale: scale::Size {
             tablets: setting("BENCH_TABLETS", 10_000)?,
             routers: setting("BENCH_ROUTERS", 1_000)?,
-            switchovers: setting("BENCH_SWITCHOVERS", 100)?,
-            period: Duration::from_millis(setting("BENCH_REPORT_MS", 900)?),
+            switchovers: setting("BENCH_SWITCHOVERS", 20)?,
             window: Duration::from_millis(setting("BENCH_SCALE_MS", 30_000)?),
         },
         tls: setting("BENCH_TLS", 0)? != 0,

@@ -83,6 +83,7 @@ const FAULTS: &[Fault] = faults! {
 
 /// Findings that this suite cannot cause (they need hours, shards, workflows or other releases), and their tests.
 const ELSEWHERE: &[(FindingId, &str)] = &[
+    (FindingId::Stranded, "tests/regions/moves.py"),
     (FindingId::Dns, "tests/movement/scenarios/operations.py"),
     (
         FindingId::AccountRefused,

@@ -13,7 +13,7 @@ const SPILL_MARGIN: usize = 2;
 pub enum Distance {
     OwnCell,
     OtherCell,
-    /// Its cell or the router's is excluded, which usually means that it is in another region.
+    /// It is in another region. Where regions are not named: its cell or the router's is excluded.
     Far,
     Drained,
 }
@@ -25,6 +25,16 @@ impl Distance {
         replica: &CellName,
     ) -> Self {
         let is_excluded = |cell| snapshot.cell_policy(cell).is_some_and(|it| it.is_excluded);
+        let region = |cell| {
+            snapshot
+                .cell_policy(cell)
+                .map(|it| &it.region)
+                .filter(|it| !it.is_empty())
+        };
+        let is_far = || match router.and_then(region).zip(region(replica)) {
+            Some((own, other)) => own != other,
+            None => is_excluded(replica) || router.is_some_and(is_excluded),
+        };
         if snapshot
             .cell_policy(replica)
             .is_some_and(|it| it.is_drained)
@@ -32,7 +42,7 @@ impl Distance {
             Self::Drained
         } else if router == Some(replica) {
             Self::OwnCell
-        } else if is_excluded(replica) || router.is_some_and(is_excluded) {
+        } else if is_far() {
             Self::Far
         } else {
             Self::OtherCell

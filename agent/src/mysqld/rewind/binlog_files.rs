@@ -191,7 +191,7 @@ impl FileSummary {
     }
 }
 
-fn name(id: &TransactionId) -> Result<(GtidSource, u64), String> {
+pub(super) fn name(id: &TransactionId) -> Result<(GtidSource, u64), String> {
     let tag = String::from_utf8_lossy(&id.tag);
     let source = GtidSource::from_bytes(id.sid, &tag).map_err(|error| error.to_string())?;
     if id.gno == 0 {
@@ -201,14 +201,14 @@ fn name(id: &TransactionId) -> Result<(GtidSource, u64), String> {
 }
 
 /// Reads a file in large pieces.
-struct Window {
+pub(super) struct Window {
     file: File,
     start: u64,
     bytes: Vec<u8>,
 }
 
 impl Window {
-    fn new(file: File) -> Self {
+    pub(super) fn new(file: File) -> Self {
         Self {
             file,
             start: 0,
@@ -217,7 +217,7 @@ impl Window {
     }
 
     /// Returns `length` bytes at `offset`, or fewer at the end of the file.
-    fn read(&mut self, offset: u64, length: usize) -> io::Result<&[u8]> {
+    pub(super) fn read(&mut self, offset: u64, length: usize) -> io::Result<&[u8]> {
         let wanted_end = offset + length as u64;
         let has_all = offset >= self.start && wanted_end <= self.start + self.bytes.len() as u64;
         if !has_all {

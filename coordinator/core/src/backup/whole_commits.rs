@@ -10,6 +10,7 @@
 
 use std::collections::BTreeMap;
 
+pub use vt_proto::atomic_commit::XaStep;
 use vt_proto::{
     atomic_commit::{CommitId, DECISION_SECONDS_MAX},
     ids::ReplicaSetName,
@@ -21,21 +22,6 @@ pub const MARGIN_US: u64 = 2 * DECISION_SECONDS_MAX * 1_000_000;
 const CLOCK_DIFFERENCE_US_MAX: u64 = MARGIN_US / 2;
 /// The clock skew assumed for a commit whose branches wrote no receipt rows, if no other commit shows the skew.
 const CLOCK_DIFFERENCE_US_USUAL: u64 = 2_000_000;
-
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum XaStep {
-    Prepare {
-        decider: ReplicaSetName,
-    },
-    Decision {
-        participants: Vec<ReplicaSetName>,
-        has_receipts: bool,
-    },
-    Commit {
-        decider: ReplicaSetName,
-    },
-    Rollback,
-}
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Mark {

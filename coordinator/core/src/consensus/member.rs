@@ -69,6 +69,8 @@ pub struct Limits {
     pub tail_entries: u64,
     /// The size limit for the entries of `tail_entries`.
     pub tail_bytes: u64,
+    /// From this many tablets on, those of healthy replica sets report less often.
+    pub quiet_from_tablets: usize,
 }
 
 impl Default for Limits {
@@ -79,6 +81,7 @@ impl Default for Limits {
             log_bytes: 32 << 20,
             tail_entries: 5_000,
             tail_bytes: 8 << 20,
+            quiet_from_tablets: crate::controller::QUIET_FROM_TABLETS,
         }
     }
 }
@@ -194,9 +197,9 @@ impl Member {
         Ok(Self {
             membership: peer.membership(),
             reads: Reads::new(config.id, config.seed),
+            core: Core::new(state).with_quiet_from(config.limits.quiet_from_tablets),
             config,
             peer,
-            core: Core::new(state),
             outputs: Vec::new(),
             in_flight: VecDeque::new(),
             next_sequence: 1,
@@ -266,6 +269,7 @@ impl Member {
             Input::Read { token, of_leader } => self.read(now, token, of_leader),
             Input::Report(report) => self.step(now, Event::Reported { report }),
             Input::StreamEnded(alias) => self.step(now, Event::StreamEnded { alias }),
+            Input::Overloaded { deaf_ms } => self.step(now, Event::Overloaded { deaf_ms }),
             Input::Relayed(snapshot) => self.step(now, Event::Relayed { snapshot }),
             Input::Written { sequence } => self.written(sequence),
             Input::Unreachable(id) => self.peer.unreachable(id),
@@ -360,6 +364,9 @@ impl Member {
                     self.writes.finish(&request_id, &outcome, &mut self.outputs);
                 }
                 Effect::SendDesired(desired) => self.outputs.push(Output::SendDesired(desired)),
+                Effect::SendPace { alias, pace } => {
+                    self.outputs.push(Output::SendPace { alias, pace })
+                }
                 Effect::PublishRouting(update) => {
                     self.outputs.push(Output::PublishRouting(update));
                 }

@@ -102,6 +102,7 @@ fn unknown(state: &State, set: ReplicaSet) -> ReplicaSet {
     let promotable = state
         .tablets_of(&set.name)
         .filter(|tablet| tablet.value.kind == TabletKind::Replica)
+        .filter(|tablet| !set.stranded.contains(&tablet.value.alias))
         .map(|tablet| tablet.value.alias.clone());
     let everybody: BTreeSet<_> = promotable.collect();
     let former = match &set.phase {

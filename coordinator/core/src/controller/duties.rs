@@ -18,6 +18,7 @@ use crate::{
         self, Situation, Verdict,
         membership::{self, Registration},
         phase::revoking,
+        table::Trigger,
     },
     intent::backups::LeaderView,
     log::command::{Change, RecordKey, RecordValue},
@@ -59,6 +60,7 @@ impl Core {
                 self.steer_workflows(now, effects);
             }
         }
+        self.keep_pace(now, set, effects);
         match backup::installing(&self.state, set) {
             Some(why) => drop(self.blocked.insert(set.clone(), why)),
             None => self.keep_a_primary(now, set, effects),
@@ -89,7 +91,7 @@ impl Core {
         };
         // One proposal at a time for each store, because the limit on concurrent backups spans its replica sets.
         let key = RecordKey::Store(context.policy.store.clone());
-        if !self.proposals.contains_key(&key)
+        if !self.proposals.is_open(&key)
             && let Some(commit) = backup::decide(&context)
         {
             self.propose(now, key, commit.changes, commit.events, effects);
@@ -143,7 +145,7 @@ impl Core {
         let mass_failure = self.mass_failure.is_on(now);
         let seen = self.seen.entry(set.clone()).or_default();
         seen.look(record.revision, now);
-        if self.proposals.contains_key(&key) {
+        if self.proposals.is_open(&key) {
             self.rounds.watch(set, true);
             return;
         }
@@ -173,11 +175,15 @@ impl Core {
             Verdict::Commit {
                 record: new,
                 events,
-                ..
+                trigger,
             } => {
                 self.blocked.remove(set);
-                let change = Change::put(record.revision, RecordValue::ReplicaSet(*new));
-                self.propose(now, key, vec![change], events, effects);
+                let mut changes = Vec::new();
+                if trigger == Trigger::RegionLost {
+                    changes.extend(backup::loss_accepted(&self.state, &new));
+                }
+                changes.push(Change::put(record.revision, RecordValue::ReplicaSet(*new)));
+                self.propose(now, key, changes, events, effects);
             }
         }
     }
@@ -190,11 +196,7 @@ impl Core {
             .values()
             .filter(|it| !it.value.is_finished())
             // Skips workflows with a pending proposal: rebuilding a switch's thousands of changes each tick is slow.
-            .filter(|it| {
-                !self
-                    .proposals
-                    .contains_key(&RecordKey::Workflow(it.value.id))
-            });
+            .filter(|it| !self.proposals.is_open(&RecordKey::Workflow(it.value.id)));
         let decided = unfinished.filter_map(|it| {
             let commit = workflow::decide(workflow::Situation {
                 state: &self.state,

@@ -9,11 +9,13 @@ use vt_proto::ids::ReplicaSetName;
 
 /// The most watched replica sets that one tick checks. More occur only in a mass failure, and are then checked in turn
 /// over several ticks.
-pub const WATCHED_PER_TICK_MAX: usize = 512;
-/// Every replica set, watched or not, is checked within this many ticks.
+pub const WATCHED_PER_TICK_MAX: usize = 96;
+/// Every replica set, watched or not, is checked within this many ticks, unless that needs more than [`SLICE_MAX`] in each.
 pub const ROUND_TICKS: usize = 20;
 /// The minimum number of replica sets that each tick checks in rotation.
 pub const SLICE_MIN: usize = 32;
+/// Checking a replica set takes about 50 µs. Each of its reports has it checked too.
+pub const SLICE_MAX: usize = 48;
 
 /// Tracks which replica sets the next tick checks.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -60,7 +62,7 @@ impl Rounds {
             watched,
         );
         self.watched_up_to = up_to;
-        let slice = count.div_ceil(ROUND_TICKS).max(SLICE_MIN);
+        let slice = count.div_ceil(ROUND_TICKS).clamp(SLICE_MIN, SLICE_MAX);
         self.all_up_to = next(&mut turn, &self.all_up_to, slice, all);
         turn
     }
@@ -108,7 +110,8 @@ mod tests {
             (1, 1),
             (SLICE_MIN, 1),
             (100, 4),
-            (3_000, ROUND_TICKS),
+            (900, ROUND_TICKS),
+            (3_000, 63),
         ] {
             let all: BTreeSet<_> = (0..count).map(name).collect();
             let mut rounds = Rounds::default();
@@ -116,7 +119,7 @@ mod tests {
                 let mut seen = BTreeSet::new();
                 for _ in 0..ticks {
                     let turn = turn(&mut rounds, &all);
-                    assert!(turn.len() <= count.div_ceil(ROUND_TICKS).max(SLICE_MIN));
+                    assert!(turn.len() <= SLICE_MAX);
                     seen.extend(turn);
                 }
                 assert_eq!(seen, all, "{count} sets");
@@ -126,7 +129,7 @@ mod tests {
 
     #[test]
     fn prioritised_replica_sets_are_checked_at_once_or_within_a_few_ticks_if_there_are_many() {
-        for (watched, ticks) in [(1, 1), (WATCHED_PER_TICK_MAX, 1), (3_000, 6)] {
+        for (watched, ticks) in [(1, 1), (WATCHED_PER_TICK_MAX, 1), (3_000, 32)] {
             let all: BTreeSet<_> = (0..5_000).map(name).collect();
             let mut rounds = Rounds::default();
             for number in 0..watched {
@@ -135,7 +138,7 @@ mod tests {
             let mut seen = BTreeSet::new();
             for _ in 0..ticks {
                 let turn = turn(&mut rounds, &all);
-                assert!(turn.len() <= WATCHED_PER_TICK_MAX + 5_000 / ROUND_TICKS);
+                assert!(turn.len() <= WATCHED_PER_TICK_MAX + SLICE_MAX);
                 seen.extend(turn);
             }
             assert!(

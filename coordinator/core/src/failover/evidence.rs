@@ -143,7 +143,7 @@ fn was_closed(situation: &Situation<'_>, primary: &TabletAlias) -> bool {
 /// A message for operators that says why a silent primary is not considered dead.
 pub fn doubt(situation: &Situation<'_>, primary: &TabletAlias) -> Option<String> {
     let silent = situation.health.silent_ms(primary, situation.now) > DOUBT_MS;
-    if !silent {
+    if !silent || situation.health.is_yet_to_come(primary, situation.now) {
         return None;
     }
     Some(if situation.mass_failure {
@@ -151,8 +151,12 @@ pub fn doubt(situation: &Situation<'_>, primary: &TabletAlias) -> Option<String>
             "the agent of {primary} is silent, like those of many other primaries: check the leading coordinator's own network first"
         )
     } else {
+        let or_move = match super::placement::region_of(situation.state, primary) {
+            "" => "",
+            _ => "; if their region is lost, see `vtctl region failover`",
+        };
         format!(
-            "the agent of {primary} is silent, but its ackers do not report that its mysqld is down: start the agent, or bring back the ackers"
+            "the agent of {primary} is silent, but its ackers do not report that its mysqld is down: start the agent, or bring back the ackers{or_move}"
         )
     })
 }

@@ -126,6 +126,7 @@ pub fn readmit(situation: &Situation<'_>) -> Verdict {
     let has_stopped = |alias: &&TabletAlias| {
         let report = situation.last_report(alias);
         report.is_some_and(|report| report.silent >= Some(asked))
+            && !record.stranded.contains(*alias)
     };
     let Some(alias) = record.locked_out.iter().find(has_stopped) else {
         return Verdict::Wait;
@@ -145,18 +146,19 @@ pub fn readmit(situation: &Situation<'_>) -> Verdict {
 }
 
 /// The tablets that stay locked out in the new epoch. If `candidate` is the previous primary, its account locks still
-/// apply, except to the new ackers. A different primary starts with no locked accounts.
+/// apply, except to the new ackers. A different primary locks only those of stranded tablets, which may still replicate
+/// from it since an earlier epoch.
 pub fn still_locked_out(
     old: &ReplicaSet,
     candidate: &TabletAlias,
     previous: &TabletAlias,
     ackers: &BTreeSet<TabletAlias>,
 ) -> BTreeSet<TabletAlias> {
-    if candidate == previous {
-        old.locked_out.difference(ackers).cloned().collect()
-    } else {
-        BTreeSet::new()
-    }
+    let kept = old
+        .locked_out
+        .difference(ackers)
+        .filter(|_| candidate == previous);
+    kept.chain(&old.stranded).cloned().collect()
 }
 
 fn go_on(situation: &Situation<'_>, primary: &TabletAlias, leaving: &Leaving) -> Verdict {

@@ -22,6 +22,15 @@ pub fn is_in_excluded_cell(state: &State, alias: &TabletAlias) -> bool {
     policy(state, alias).is_some_and(|it| it.is_excluded)
 }
 
+pub fn is_in_lost_cell(state: &State, alias: &TabletAlias) -> bool {
+    policy(state, alias).is_some_and(|it| it.is_lost)
+}
+
+/// Empty if the tablet's cell is in none.
+pub fn region_of<'a>(state: &'a State, alias: &TabletAlias) -> &'a str {
+    policy(state, alias).map_or("", |it| &it.region)
+}
+
 /// False for all tablets of a replica set that prefers no cell.
 pub fn is_in_preferred_cell(situation: &Situation<'_>, alias: &TabletAlias) -> bool {
     let preferred = situation

@@ -95,13 +95,18 @@ pub fn raise(situation: &Situation<'_>, previous: &TabletAlias) -> Verdict {
         ..old.clone()
     };
     let (answering, needed) = (answering.count(), answers_needed(&candidate));
+    let cause = if old.forced_epoch == old.epoch && old.epoch > Epoch::ZERO {
+        "an operator has forced a move to another region".to_owned()
+    } else {
+        REASON.to_string()
+    };
     if answering < needed {
         return Verdict::Blocked(format!(
-            "{REASON}: {answering} tablets answer, but {needed} are needed to find every acknowledged write: start more agents{OR_GIVE_UP}"
+            "{cause}: {answering} tablets answer, but {needed} are needed to find every acknowledged write: start more agents{OR_GIVE_UP}"
         ));
     }
     if situation.phase_age_ms() < SETTLE_MS {
-        return Verdict::Blocked(format!("{REASON}: waiting a moment for more agents"));
+        return Verdict::Blocked(format!("{cause}: waiting a moment for more agents"));
     }
     // The tablet that serves as primary now must be fenced, whichever one the restored record names.
     let serving = serving(situation.health, &everybody);
@@ -113,7 +118,7 @@ pub fn raise(situation: &Situation<'_>, previous: &TabletAlias) -> Verdict {
         phase: Phase::Revoking {
             previous: previous.clone(),
             reason: Reason::Told(format!(
-                "{REASON}, and a tablet has promised epoch {promised}"
+                "{cause}, and a tablet has promised epoch {promised}"
             )),
         },
         ackers: everybody.into_iter().chain([previous.clone()]).collect(),

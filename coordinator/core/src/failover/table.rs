@@ -94,6 +94,10 @@ pub enum Trigger {
     PromiseAhead,
     /// An operator restores the whole set from a backup, and its tablets have the restored data ready.
     BackupRestored,
+    /// An operator has given up the primary's region.
+    RegionLost,
+    /// Another tablet of that region has appeared.
+    TabletStranded,
 }
 
 /// One allowed transition between phases.
@@ -389,8 +393,21 @@ pub const TABLE: &[Row] = &[
         Next,
         NEW_LINEAGE,
     ),
+    row(Stable, Trigger::RegionLost, Revoking, Next, FORCED),
+    row(Switching, Trigger::RegionLost, Revoking, Next, FORCED),
+    row(Revoking, Trigger::RegionLost, Revoking, Next, FORCED),
+    row(Establishing, Trigger::RegionLost, Revoking, Next, FORCED),
+    row(
+        Stable,
+        Trigger::TabletStranded,
+        Stable,
+        Same,
+        "It is no acker, and is fenced so that its writes can be saved.",
+    ),
 ];
 
+const FORCED: &str =
+    "The operator accepts the loss, and the standby tablets go on as after a topology restore.";
 const NEW_LINEAGE: &str =
     "The replica set forms again on the restored data, in an epoch above every promise.";
 

@@ -64,6 +64,7 @@ fn contents(sight: ClusterView<'_>) -> BTreeMap<&CellName, Content<'_>> {
     for (cell, policy) in &state.cell_policies {
         let view = &mut all.entry(cell).or_default().view;
         (view.is_drained, view.is_excluded) = (policy.value.is_drained, policy.value.is_excluded);
+        (view.region, view.is_lost) = (policy.value.region.clone(), policy.value.is_lost);
     }
     for (cell, content) in &mut all {
         content.view.name = cell.to_string();

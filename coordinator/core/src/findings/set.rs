@@ -86,7 +86,7 @@ pub(super) fn look(sight: ClusterView<'_>, set: &ReplicaSet, about: &mut About<'
             about.warn(
                 Id::OneLossStopsWrites,
                 sentence,
-                "Bring its missing tablet back, or add one. Stop none of its hosts until then"
+                "Bring a missing tablet back, or add one in a cell that is not excluded. Stop none of its hosts until then"
                     .to_owned(),
             );
         }

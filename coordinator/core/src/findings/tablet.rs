@@ -30,6 +30,9 @@ pub(super) fn look(
             format!("When the work on {host} is done: `vtctl host undrain {alias}`"),
         );
     }
+    if set.stranded.contains(alias) {
+        return stranded(sight, alias, about);
+    }
     if let Some(ms) = sight.silent_ms(alias) {
         let next = match sight.core.refused(alias) {
             Some(why) => format!("Its reports are refused: {why}"),
@@ -51,9 +54,17 @@ pub(super) fn look(
     lock_wait(report, about);
     differing_rows(set, report, about);
     if !report.lost.is_empty() {
-        let count: u64 = report.lost.iter().map(|it| it.transactions).sum();
+        // What a forced move has lost is saved again when the binary log is cut.
+        let saved = report.lost.iter().map(|it| &it.gtids);
+        let saved = saved.fold(vt_proto::gtid::GtidSet::new(), |all, it| all.union(it));
+        let unnamed = report.lost.iter().filter(|it| it.gtids.is_empty());
+        let count = saved.count() + unnamed.map(|it| it.transactions).sum::<u64>();
+        let why = match set.forced_epoch.0 {
+            0 => "no replica had acknowledged",
+            _ => "a failover or a forced move did not keep",
+        };
         let sentence = format!(
-            "{alias} discarded {count} transactions that no replica had acknowledged; they are saved in a file on its host"
+            "{alias} discarded {count} transactions that {why}; they are saved in a file on its host"
         );
         about.add(
             Severity::Note,
@@ -242,4 +253,15 @@ fn unblock(report: &Report, queue: &LockQueue) -> String {
         ),
         None => "A prepared transaction may hold it: `vtctl xa list`".to_owned(),
     }
+}
+
+fn stranded(sight: ClusterView<'_>, alias: &vt_proto::ids::TabletAlias, about: &mut About<'_>) {
+    let region = crate::failover::placement::region_of(sight.core.state(), alias);
+    about.warn(
+        Id::Stranded,
+        format!(
+            "a forced move has left {alias} behind; it may have writes that no other tablet has"
+        ),
+        format!("When its region is back: `vtctl region rejoin {region}`"),
+    );
 }

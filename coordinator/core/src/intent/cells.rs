@@ -21,6 +21,7 @@ use crate::{
 
 /// The longest name in the DNS, and a port.
 const ADDRESS_BYTES_MAX: usize = 260;
+const REGION_BYTES_MAX: usize = 32;
 
 /// `None` leaves a part of the policy as it is.
 #[derive(Clone, Debug, Default)]
@@ -28,6 +29,7 @@ pub struct Request {
     pub is_drained: Option<bool>,
     pub is_excluded: Option<bool>,
     pub coordinators: Option<Vec<String>>,
+    pub region: Option<String>,
 }
 
 fn known_cell(state: &State, cell: &CellName) -> Result<(), Refusal> {
@@ -61,10 +63,13 @@ pub fn change(
             .as_ref()
             .unwrap_or(&old.coordinators)
             .clone(),
+        region: request.region.as_ref().unwrap_or(&old.region).clone(),
+        is_lost: old.is_lost,
     };
     if new == *old {
         return Ok(Command::new(request_id.to_owned(), Vec::new(), Vec::new()));
     }
+    check_region(old, &new)?;
     if new.is_drained && !old.is_drained {
         check_drain(state, cell)?;
     }
@@ -75,29 +80,57 @@ pub fn change(
         check_coordinators(state, &new)?;
     }
     let message = format!(
-        "cell {cell} is {}drained and {}excluded; coordinators named for it: {}",
+        "cell {cell} is {}drained and {}excluded; region: {}; coordinators named for it: {}",
         if new.is_drained { "" } else { "not " },
         if new.is_excluded { "" } else { "not " },
+        if new.region.is_empty() {
+            "-"
+        } else {
+            &new.region
+        },
         vt_proto::text::or_dash(
             (!new.coordinators.is_empty()).then(|| new.coordinators.join(", "))
         ),
     );
-    let key = RecordKey::CellPolicy(cell.clone());
-    let mut changes = vec![if new == default {
-        Change::delete(state.revision_of(&key), key)
-    } else {
-        Change::put(state.revision_of(&key), RecordValue::CellPolicy(new))
-    }];
+    let subject = RecordKey::Cell(cell.clone());
+    let event = event(now, EventKind::CellChanged, &subject, message);
+    Ok(command(request_id, changes(state, [new]), event))
+}
+
+pub(super) fn changes(
+    state: &State,
+    policies: impl IntoIterator<Item = CellPolicy>,
+) -> Vec<Change> {
+    let change = |new: CellPolicy| {
+        let key = RecordKey::CellPolicy(new.cell.clone());
+        if new == CellPolicy::new(new.cell.clone()) {
+            Change::delete(state.revision_of(&key), key)
+        } else {
+            Change::put(state.revision_of(&key), RecordValue::CellPolicy(new))
+        }
+    };
+    let mut changes = Vec::from_iter(policies.into_iter().map(change));
     // Two requests for different cells were each checked without the other. Both write the first cell's record, so that
     // the second gets a conflict and is checked again.
     let first = state.cells.values().next();
     changes.extend(first.map(|it| Change::put(it.revision, RecordValue::Cell(it.value.clone()))));
-    let subject = RecordKey::Cell(cell.clone());
-    Ok(command(
-        request_id,
-        changes,
-        event(now, EventKind::CellChanged, &subject, message),
-    ))
+    changes
+}
+
+fn check_region(old: &CellPolicy, new: &CellPolicy) -> Result<(), Refusal> {
+    let is_allowed = |it: char| it.is_ascii_lowercase() || it.is_ascii_digit() || "-_".contains(it);
+    if new.region.len() > REGION_BYTES_MAX || !new.region.chars().all(is_allowed) {
+        return refuse(format!(
+            "the name of a region has up to {REGION_BYTES_MAX} characters a-z, 0-9, - and _"
+        ));
+    }
+    if old.is_lost && (!new.is_excluded || new.region != old.region) {
+        let CellPolicy { cell, region, .. } = old;
+        return refuse(format!(
+            "a forced move has left cell {cell} behind: run `vtctl region rejoin {region}` first"
+        ));
+    }
+    Ok(())
 }
 
 fn check_drain(state: &State, cell: &CellName) -> Result<(), Refusal> {

@@ -88,6 +88,7 @@ fn without(
     let is_given_up = left.ackers.remove(alias) && state.format >= format::GIVING_UP;
     left.given_up += u32::from(is_given_up);
     left.locked_out.remove(alias);
+    left.stranded.remove(alias);
     left.leaving.take_if(|leaving| leaving.acker == *alias);
     let is_former = matches!(&left.phase, Phase::Revoking { previous, .. } if previous == alias);
     if is_former {
@@ -128,6 +129,9 @@ fn loss(
                 "{alias} was the primary of {}, and no new primary is chosen yet: `vtctl replica-set show {}` says which tablets are missing",
                 set.name, set.name
             ));
+        }
+        _ if set.stranded.contains(alias) => {
+            return Ok(Some("a forced move has left the tablet behind, so it may have acknowledged writes that no other has".to_owned()));
         }
         _ if !set.ackers.contains(alias) && !restored::is_unknown(set) => return Ok(None),
         (Phase::Revoking { .. }, _) => {}

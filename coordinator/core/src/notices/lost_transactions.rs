@@ -38,7 +38,7 @@ impl LostTransactionNotices {
                 continue;
             }
             if !is_told(lost) {
-                return Some(event(now, report, lost));
+                return Some(event(state, now, report, lost));
             }
             self.told.insert(key);
         }
@@ -61,8 +61,12 @@ fn tells(event: &AuditEvent, alias: &TabletAlias, directory: &str) -> bool {
     event.kind == KIND && says(TABLET, &alias.to_string()) && says(DIRECTORY, directory)
 }
 
-fn event(now: Now, report: &Report, lost: &LostTransactions) -> AuditEvent {
+fn event(state: &State, now: Now, report: &Report, lost: &LostTransactions) -> AuditEvent {
     let tablet = &report.tablet;
+    let set = state
+        .replica_sets
+        .get(&tablet.replica_set)
+        .map(|it| &it.value);
     let evidence = [
         (TABLET, tablet.alias.to_string()),
         ("lost_in_epoch", lost.epoch.to_string()),
@@ -72,12 +76,16 @@ fn event(now: Now, report: &Report, lost: &LostTransactions) -> AuditEvent {
         ("cut_at", lost.cut_at.clone()),
         (DIRECTORY, lost.directory.clone()),
     ];
+    let how = match set.filter(|it| it.forced_epoch.0 > 0 && lost.epoch <= it.forced_epoch) {
+        Some(_) => "that a forced move has lost were copied",
+        None => "that no replica acknowledged were cut",
+    };
     AuditEvent {
         time_unix_ms: now.unix_ms,
         kind: KIND.to_string(),
         subject: format!("replica-set/{}", tablet.replica_set),
         message: format!(
-            "{} transactions ({} bytes) that no replica acknowledged were cut from the binary log of {} and are saved on its host in {}",
+            "{} transactions ({} bytes) {how} from the binary log of {} and are saved on its host in {}",
             lost.transactions, lost.bytes, tablet.alias, lost.directory
         ),
         evidence: evidence

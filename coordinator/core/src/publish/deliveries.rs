@@ -10,6 +10,16 @@ use crate::event::Now;
 pub const RESEND_MS: u64 = 500;
 /// The desired state is resent this often in any case, because a restarted agent remembers only its generation.
 pub const REMIND_MS: u64 = 5_000;
+/// The same for a quiet tablet, which would otherwise get an answer to each of its reports.
+const REMIND_QUIET_MS: u64 = 30_000;
+
+/// What an agent's last report says of its desired state.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Uptake {
+    Pending,
+    Taken,
+    TakenAndQuiet,
+}
 
 /// The generation that was last sent to each agent, and when.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -24,11 +34,15 @@ impl Deliveries {
         now: Now,
         alias: &TabletAlias,
         generation: Generation,
-        is_taken: bool,
+        uptake: Uptake,
     ) -> bool {
         match self.sent.get(alias) {
             Some((sent, at_ms)) if *sent == generation => {
-                let pause_ms = if is_taken { REMIND_MS } else { RESEND_MS };
+                let pause_ms = match uptake {
+                    Uptake::Pending => RESEND_MS,
+                    Uptake::Taken => REMIND_MS,
+                    Uptake::TakenAndQuiet => REMIND_QUIET_MS,
+                };
                 now.monotonic_ms.saturating_sub(*at_ms) >= pause_ms
             }
             _ => true,
@@ -49,7 +63,7 @@ impl Deliveries {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
+    use super::{Uptake::*, *};
 
     #[test]
     fn a_desired_state_is_sent_when_it_is_new_unconfirmed_or_due_for_a_refresh() {
@@ -59,19 +73,20 @@ mod tests {
             unix_ms: 0,
         };
         let mut deliveries = Deliveries::default();
-        assert!(deliveries.is_due(at(0), &alias, Generation(3), false));
+        assert!(deliveries.is_due(at(0), &alias, Generation(3), Pending));
         deliveries.note(at(1_000), &alias, Generation(3));
-        for (now_ms, generation, is_taken, is_due) in [
-            (1_000, 3, false, false),
-            (1_000, 4, true, true),
-            (1_000 + RESEND_MS, 3, false, true),
-            (1_000 + RESEND_MS, 3, true, false),
-            (1_000 + REMIND_MS, 3, true, true),
+        for (now_ms, generation, uptake, is_due) in [
+            (1_000, 3, Pending, false),
+            (1_000, 4, Taken, true),
+            (1_000 + RESEND_MS, 3, Pending, true),
+            (1_000 + RESEND_MS, 3, Taken, false),
+            (1_000 + REMIND_MS, 3, Taken, true),
+            (1_000 + REMIND_MS, 3, TakenAndQuiet, false),
         ] {
-            let found = deliveries.is_due(at(now_ms), &alias, Generation(generation), is_taken);
-            assert_eq!(found, is_due, "{now_ms} {generation} {is_taken}");
+            let found = deliveries.is_due(at(now_ms), &alias, Generation(generation), uptake);
+            assert_eq!(found, is_due, "{now_ms} {generation} {uptake:?}");
         }
         deliveries.forget(&alias);
-        assert!(deliveries.is_due(at(1_000), &alias, Generation(3), true));
+        assert!(deliveries.is_due(at(1_000), &alias, Generation(3), Taken));
     }
 }

@@ -76,6 +76,7 @@ fn goal(
     let record = &set.value;
     let is_primary = record.primary.as_ref() == Some(alias);
     match &record.phase {
+        _ if record.stranded.contains(alias) => Goal::Fence,
         Phase::Forming => Goal::Standby,
         Phase::Revoking { previous, .. } if previous == alias => match record.restart_after {
             Some(restart_after) => Goal::Reveal { restart_after },

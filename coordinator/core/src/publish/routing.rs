@@ -28,13 +28,19 @@ use vt_proto::{
 use self::urgency::{Urgency, urgency};
 use crate::{
     event::Now,
-    health::{ARRIVAL_MS, Health},
+    health::Health,
     log::{records::RecordKey, set_members::SetMembers, state::State, vschema},
     workflow,
 };
 
 /// The minimum time between two snapshots whose differences are not urgent for routers.
 pub const LAG_INTERVAL_MS: u64 = 200;
+
+/// Each update costs every router a message, and a copy of the list of replica sets. So when many sets change, as after
+/// the loss of a cell, updates are a millisecond apart for every so many sets of the cluster.
+const SETS_PER_PAUSE_MS: u64 = 10;
+/// So many updates may follow each other without that pause, which is enough for one failover.
+const BURST: u64 = 6;
 
 /// With more changed tables than this, rebuilding a keyspace's route is cheaper than searching it for each table.
 const SEARCHED_TABLES_MAX: usize = 64;
@@ -142,7 +148,9 @@ fn replica_set(
         .filter_map(tablet)
         .map(|tablet| replica(sources, before, tablet))
         .map(|it| ReplicaRoute {
-            healthy: it.healthy && !incomplete.contains(&&it.alias),
+            healthy: it.healthy
+                && !incomplete.contains(&&it.alias)
+                && !record.stranded.contains(&it.alias),
             ..it
         })
         .collect();
@@ -202,11 +210,12 @@ fn atomic_commits(
 
 /// The set's backup lineage. After an accepted data loss it is the epoch, even before the backup policy is updated.
 fn lineage(state: &State, record: &ReplicaSet) -> u64 {
-    match state.backup_policies.get(&record.name) {
+    let of_backups = match state.backup_policies.get(&record.name) {
         Some(policy) if policy.value.is_left_by(record.epoch) => record.epoch.0,
         Some(policy) => policy.value.lineage,
         None => 0,
-    }
+    };
+    of_backups.max(record.forced_epoch.0)
 }
 
 /// Whether the set's servers have an account for each user. If not, routers log in as `vt_app` for all users, so false
@@ -294,6 +303,8 @@ pub struct Publisher {
     users: BTreeSet<UserName>,
     has_new_lists: bool,
     published_ms: u64,
+    /// When the pauses for all updates so far would be over.
+    paid_up_ms: u64,
 }
 
 impl Publisher {
@@ -380,7 +391,7 @@ impl Publisher {
         if self.all {
             return Some(self.first(sources));
         }
-        if self.trusting && now_ms.saturating_sub(since_ms) > ARRIVAL_MS {
+        if self.trusting && now_ms.saturating_sub(since_ms) > sources.health.arrival_ms() {
             // Tablets that have not reported by now count as not responding.
             self.trusting = false;
             self.sets.extend(sources.state.replica_sets.keys().cloned());
@@ -390,7 +401,9 @@ impl Publisher {
         let none_due = self.waiting.is_empty() || !may_go;
         let none_changed =
             self.sets.is_empty() && self.keyspaces.is_empty() && self.users.is_empty();
-        if none_changed && none_due && !self.has_new_lists {
+        let pause_ms = sources.state.replica_sets.len() as u64 / SETS_PER_PAUSE_MS;
+        let is_early = self.paid_up_ms > now_ms + BURST * pause_ms;
+        if none_changed && none_due && !self.has_new_lists || is_early {
             return None;
         }
         let last = self.last.clone().unwrap_or_default();
@@ -425,6 +438,7 @@ impl Publisher {
         delta
             .replica_sets
             .sort_by(|one, other| one.name.cmp(&other.name));
+        self.paid_up_ms = self.paid_up_ms.max(now_ms) + pause_ms;
         Some(self.publish(sources, last, delta))
     }
 

@@ -11,7 +11,7 @@ use crate::{
 };
 
 /// Stable replica sets, each with a tablet in the cell of each letter. Tablets are numbered through all sets.
-fn spread(sets: u32, cells: &str) -> Stage {
+pub(super) fn spread(sets: u32, cells: &str) -> Stage {
     let mut stage = Stage::empty(format::NEWEST);
     let size = cells.len() as u32;
     for (index, cell) in (0..sets * size).zip(cells.chars().cycle()) {
@@ -30,7 +30,7 @@ fn index_of(alias: &TabletAlias) -> u32 {
 }
 
 /// Lets time pass while the agents do as they are told.
-fn settle(stage: &mut Stage, total_ms: u64) {
+pub(super) fn settle(stage: &mut Stage, total_ms: u64) {
     for _ in 0..total_ms / 200 {
         for index in Vec::from_iter(stage.reports.keys().copied()) {
             let tablet = stage.reports[&index].tablet.clone();
@@ -53,7 +53,7 @@ fn settle(stage: &mut Stage, total_ms: u64) {
     }
 }
 
-fn primaries(stage: &Stage) -> String {
+pub(super) fn primaries(stage: &Stage) -> String {
     let sets = stage.core.state().replica_sets.values();
     let cells = sets.map(|it| {
         it.value
@@ -64,7 +64,7 @@ fn primaries(stage: &Stage) -> String {
     cells.collect()
 }
 
-fn ackers(stage: &Stage) -> String {
+pub(super) fn ackers(stage: &Stage) -> String {
     stage
         .set(0)
         .ackers
@@ -73,7 +73,7 @@ fn ackers(stage: &Stage) -> String {
         .collect()
 }
 
-fn in_cells(stage: &Stage, cells: &str) -> Vec<u32> {
+pub(super) fn in_cells(stage: &Stage, cells: &str) -> Vec<u32> {
     let aliases = stage.reports.values().map(|it| &it.tablet.alias);
     aliases
         .filter(|it| cells.contains(it.cell().as_str()))
@@ -82,7 +82,7 @@ fn in_cells(stage: &Stage, cells: &str) -> Vec<u32> {
 }
 
 /// The replicas of these tablets lose contact with them.
-fn cut_off(stage: &mut Stage, tablets: &[u32]) {
+pub(super) fn cut_off(stage: &mut Stage, tablets: &[u32]) {
     let replications = stage
         .reports
         .values_mut()
@@ -92,7 +92,11 @@ fn cut_off(stage: &mut Stage, tablets: &[u32]) {
     }
 }
 
-fn change(stage: &mut Stage, cell: &str, request: &Request) -> Result<Revision, Refusal> {
+pub(super) fn change(
+    stage: &mut Stage,
+    cell: &str,
+    request: &Request,
+) -> Result<Revision, Refusal> {
     let (core, id) = (&stage.core, format!("cell-{}", stage.index));
     let asked = (&cell.parse().unwrap(), request);
     stage.submit(intent::cells::change(
@@ -111,7 +115,7 @@ fn drained(is_drained: bool) -> Request {
     }
 }
 
-fn excluded() -> Request {
+pub(super) fn excluded() -> Request {
     Request {
         is_excluded: Some(true),
         ..Request::default()

@@ -27,9 +27,9 @@ pub fn finding(finding: &Finding) -> Finding {
         BackupOld | CellCannotBeLost | CertificateSoon | ClockOff | CoordinatorMissing
         | DiskFailing | DiskFull | DiskSoonFull | Dns | Drained | FilesShort | Held
         | HostSetting | MemoryShort | MysqldSetting | NotBackedUp | OneLossStopsWrites
-        | ProgramReplaced | RowsDiffer | ServerFull | SharedAccount | SwitchUnverified
-        | TableCacheShort | TablesNotCopied | TabletSilent | TransactionsLost | VersionMixed
-        | WorkflowStopped => (sentence.clone(), next_step),
+        | ProgramReplaced | RowsDiffer | ServerFull | SharedAccount | Stranded
+        | SwitchUnverified | TableCacheShort | TablesNotCopied | TabletSilent
+        | TransactionsLost | VersionMixed | WorkflowStopped => (sentence.clone(), next_step),
         AccountRefused | BackupTrouble | Blocked | IdsDoubled | KeyUnenforced | MysqldDown
         | NoPrimary | QueryRule | ReplicationStopped | RestoreGap | RowsHidden | WritesWait => {
             (up_to(sentence, ": "), next_step)

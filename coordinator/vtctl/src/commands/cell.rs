@@ -46,8 +46,10 @@ pub enum Command {
         /// The cell
         cell: String,
     },
-    /// Say which coordinators are in a cell; not needed for those on the hosts of its tablets
-    #[command(after_help = "Example:\n  vtctl cell set zone1 --coordinator c1.example")]
+    /// Name a cell's region, or its coordinators; those on the hosts of its tablets need not be named
+    #[command(
+        after_help = "Examples:\n  vtctl cell set zone1 --region east\n  vtctl cell set zone1 --coordinator c1.example"
+    )]
     Set {
         /// The cell
         cell: String,
@@ -55,12 +57,15 @@ pub enum Command {
         #[arg(
             long = "coordinator",
             value_name = "HOST",
-            required_unless_present = "no_coordinator"
+            required_unless_present_any = ["no_coordinator", "region"]
         )]
         addresses: Vec<String>,
         /// Forget the coordinators that were named for the cell
         #[arg(long, conflicts_with = "addresses")]
         no_coordinator: bool,
+        /// The region that the cell is in; "" for none
+        #[arg(long, value_name = "NAME")]
+        region: Option<String>,
     },
 }
 
@@ -91,9 +96,14 @@ pub async fn run(command: Command, global: &Global) -> anyhow::Result<()> {
         }
         Command::Include { cell } => (request.cell, request.is_excluded) = (cell, Some(false)),
         Command::Set {
-            cell, addresses, ..
+            cell,
+            addresses,
+            no_coordinator,
+            region,
         } => {
-            (request.cell, request.coordinators) = (cell, Some(CellCoordinators { addresses }));
+            let is_named = no_coordinator || !addresses.is_empty();
+            request.coordinators = is_named.then_some(CellCoordinators { addresses });
+            (request.cell, request.region) = (cell, region);
         }
     }
     let (cell, excludes) = (request.cell.clone(), request.is_excluded.is_some());
@@ -112,17 +122,22 @@ pub(super) async fn fetch_cells(client: &mut Client) -> Result<Vec<CellView>, Fa
     Ok(answer.await?.cells)
 }
 
-async fn print(client: &mut Client, global: &Global) -> anyhow::Result<()> {
+pub(super) async fn print(client: &mut Client, global: &Global) -> anyhow::Result<()> {
     output::print(global.output, &fetch_cells(client).await?, |it| text(it))
 }
 
 fn text(cells: &[CellView]) -> String {
     let row = |it: &CellView| {
-        let states = [(it.is_drained, "drained"), (it.is_excluded, "excluded")];
+        let states = [
+            (it.is_drained, "drained"),
+            (it.is_excluded && !it.is_lost, "excluded"),
+            (it.is_lost, "lost"),
+        ];
         let states = Vec::from_iter(states.iter().filter(|it| it.0).map(|it| it.1));
         let coordinators = Vec::from_iter(it.coordinators.iter().map(u64::to_string));
         [
             it.name.clone(),
+            or_dash(Some(it.region.clone())),
             or_dash(Some(states.join(", "))),
             it.tablets.to_string(),
             it.primaries.to_string(),
@@ -133,6 +148,7 @@ fn text(cells: &[CellView]) -> String {
     };
     let headers = [
         "CELL",
+        "REGION",
         "STATE",
         "TABLETS",
         "PRIMARIES",
@@ -210,7 +226,7 @@ fn remainder(set: &ReplicaSet, cell: &str, counts_ackers: bool) -> Option<String
     ))
 }
 
-async fn wait_until_left(
+pub(super) async fn wait_until_left(
     client: &mut Client,
     global: &Global,
     cell: &str,

@@ -79,11 +79,11 @@ Examples:
         #[command(flatten)]
         keyspace: KeyspaceArgument,
         /// How an ALTER TABLE runs that a client sends to a router
-        #[arg(long, group = "setting", value_parser = ["online", "direct"], conflicts_with_all = ["transaction_mode", "statement_timeout", "idle_transaction_timeout"])]
+        #[arg(long, group = "setting", value_parser = ["online", "direct"], conflicts_with_all = ["transaction_mode", "statement_timeout", "idle_transaction_timeout", "flow_control"])]
         ddl_strategy: Option<String>,
         /// How a transaction commits that has written to several replica sets: twopc is atomic, multi commits one after
         /// the other, and default is twopc where all of them run MySQL 8.4 or newer
-        #[arg(long, group = "setting", value_parser = ["twopc", "multi", "default"], conflicts_with_all = ["statement_timeout", "idle_transaction_timeout"])]
+        #[arg(long, group = "setting", value_parser = ["twopc", "multi", "default"], conflicts_with_all = ["statement_timeout", "idle_transaction_timeout", "flow_control"])]
         transaction_mode: Option<String>,
         /// Stop statements after this time, as in 30s, except DDL and commits. 0 removes the timeout
         #[arg(long, group = "setting", value_name = "TIME", value_parser = when::timeout)]
@@ -91,6 +91,9 @@ Examples:
         /// Roll back a transaction whose client sends nothing for this time. 0 removes the timeout
         #[arg(long, group = "setting", value_name = "TIME", value_parser = when::timeout)]
         idle_transaction_timeout: Option<u64>,
+        /// Make writes wait before they begin while a replica lags by 500 ms or more. --flow-control=false ends that
+        #[arg(long, group = "setting", value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+        flow_control: Option<bool>,
     },
     /// Remove a keyspace from the topology; its tables are dropped only with --purge
     Delete(delete::Arguments),
@@ -121,6 +124,7 @@ pub async fn run(command: Command, global: &Global) -> anyhow::Result<()> {
             transaction_mode,
             statement_timeout,
             idle_transaction_timeout,
+            flow_control,
         } => match (ddl_strategy, transaction_mode) {
             (Some(strategy), _) => {
                 set_ddl_strategy(&mut client, global, keyspace.name()?, &strategy).await
@@ -133,11 +137,12 @@ pub async fn run(command: Command, global: &Global) -> anyhow::Result<()> {
                     keyspace: Some(keyspace.name()?.parse()?),
                     ..QueryRule::new(Action::Timeout, 0)
                 };
-                let timeouts = [
+                let limits = [
                     (Action::Timeout, statement_timeout),
                     (Action::IdleTransactionTimeout, idle_transaction_timeout),
+                    (Action::Background, flow_control.map(u64::from)),
                 ];
-                rules::set(global, (conditions, &timeouts), 0).await
+                rules::set(global, (conditions, &limits), 0).await
             }
         },
         Command::Import(arguments) => import::run(arguments, &mut client, global).await,

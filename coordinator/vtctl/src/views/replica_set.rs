@@ -208,7 +208,14 @@ fn absent(set: &wire::ReplicaSet) -> Option<String> {
         };
         words.push(format!("and removing the lost acker {acker}: {step}"));
     }
-    let others = set.locked_out.iter();
+    if !set.stranded.is_empty() {
+        let stranded = set.stranded.join(", ");
+        words.push(format!("and a forced move has left {stranded} behind"));
+    }
+    let others = set
+        .locked_out
+        .iter()
+        .filter(|it| !set.stranded.contains(it));
     let others = others.filter(|alias| leaving.is_none_or(|it| it.acker != **alias));
     let others: Vec<&str> = others.map(String::as_str).collect();
     if !others.is_empty() {

@@ -14,10 +14,11 @@ mod text;
 /// The maximum number of later events shown with a change of primary. `vtctl events` shows the rest.
 const LATER_EVENTS_MAX: usize = 8;
 /// The kinds of event that begin a change of primary.
-const BEGINNINGS: [EventKind; 7] = [
+const BEGINNINGS: [EventKind; 8] = [
     EventKind::FailoverForm,
     EventKind::FailoverRevoke,
     EventKind::FailoverRaise,
+    EventKind::FailoverForced,
     EventKind::SwitchoverAsked,
     EventKind::SwitchoverDisk,
     EventKind::SwitchoverLoad,

@@ -20,8 +20,6 @@ use super::{
     world::{SimEvent, World, host_at, node},
 };
 
-/// Agents report this often when nothing changes.
-const REPORT_MS: u64 = 200;
 /// The interval between two iterations of an agent's loop.
 const TURN_MS: u64 = 20;
 
@@ -53,6 +51,7 @@ impl World {
             busy: false,
             reported_ms: 0,
             last_report: None,
+            pace: Default::default(),
         });
         self.note(|| format!("tablet {host}: agent starts, life {life}"));
         self.after(1, SimEvent::AgentTurn { host, life });
@@ -138,7 +137,7 @@ impl World {
         }
     }
 
-    fn send_report(&mut self, host: usize, report: Report) {
+    fn send_report(&mut self, host: usize, mut report: Report) {
         let now_ms = self.now_ms;
         let Some(agent) = &mut self.hosts[host].agent else {
             return;
@@ -150,9 +149,10 @@ impl World {
             .last_report
             .as_ref()
             .is_none_or(|last| is_news(last, &report));
-        if !changed && now_ms < agent.reported_ms + REPORT_MS {
+        if !agent.is_report_due(&mut report, now_ms) && !changed {
             return;
         }
+        self.quiet_reports += usize::from(report.quiet_ms > 0);
         agent.reported_ms = now_ms;
         agent.last_report = Some(report.clone());
         let life = self.members[member].life;

@@ -18,6 +18,8 @@ pub const MEMBERS: usize = 3;
 #[derive(Debug)]
 pub struct Member {
     pub core: Core,
+    /// The setting `quiet_from_tablets`.
+    pub quiet_from: usize,
     pub alive: bool,
     /// How many times this coordinator's process has been started.
     pub life: u64,
@@ -34,14 +36,15 @@ pub struct Member {
 
 impl Member {
     /// A member that has applied nothing.
-    pub fn new(random: &mut Random) -> Self {
+    pub fn new(random: &mut Random, quiet_from: usize) -> Self {
         let state = State {
             cluster_id: "simulated".to_owned(),
             format: format::NEWEST,
             ..State::default()
         };
         Self {
-            core: Core::new(state.clone()),
+            core: Core::new(state.clone()).with_quiet_from(quiet_from),
+            quiet_from,
             alive: true,
             life: 1,
             paused_until_ms: 0,

@@ -2,6 +2,7 @@
 //! them.
 
 use super::FAULTS_END_MS;
+use super::cell_faults;
 use crate::random::Random;
 
 /// A kind of fault, with its target.
@@ -64,6 +65,14 @@ pub enum Kind {
     CloseCell {
         cell: usize,
         excludes: bool,
+    },
+    /// An operator puts the first cell into the region east, or another into west.
+    NameRegion {
+        cell: usize,
+    },
+    /// An operator asks for a planned move.
+    SwitchRegion {
+        to: &'static str,
     },
     /// An operator prefers a cell for the primary.
     PreferCell {
@@ -131,7 +140,7 @@ pub struct Fault {
 }
 
 /// Faults begin after this time, when the replica set has its first primary or is choosing it.
-const FIRST_MS: u64 = 1_000;
+pub const FIRST_MS: u64 = 1_000;
 
 /// The number of fault kinds that have a weight in a schedule.
 const KINDS: usize = 18;
@@ -264,7 +273,8 @@ pub fn beside(seed: u64, focus: Focus, hosts: usize, members: usize) -> Vec<Faul
     faults.extend(reinstallation(&mut random("reinstallation"), focus, hosts));
     faults.extend(slowness(&mut random("slowness"), focus, hosts));
     faults.extend(readers(&mut random("readers"), focus));
-    faults.extend(cells(&mut random("cells"), focus, hosts));
+    faults.extend(cell_faults::cells(&mut random("cells"), focus, hosts));
+    faults.extend(cell_faults::regions(&mut random("regions"), focus, hosts));
     faults
 }
 
@@ -436,40 +446,6 @@ fn readers(random: &mut Random, focus: Focus) -> Vec<Fault> {
         fault(at_ms, Kind::IdleReaders),
         fault(at_ms + random.between(100, 8_000), Kind::KillPrimary),
     ]
-}
-
-/// Faults of whole cells, and what operators do about them. Some last longer than it takes to replace an acker.
-fn cells(random: &mut Random, focus: Focus, hosts: usize) -> Vec<Fault> {
-    let mut faults = Vec::new();
-    let mut at_ms = FIRST_MS + random.between(0, 4_000);
-    while focus == Focus::Cells && at_ms < FAULTS_END_MS {
-        let cell = random.between(0, CELLS as u64 - 1) as usize;
-        let longest_ms = *random.pick(&[1_500, 8_000, 25_000]);
-        let lasts_ms = random.between(longest_ms / 2, longest_ms);
-        let fault = |kind| Fault {
-            at_ms,
-            lasts_ms,
-            kind,
-        };
-        match random.between(0, 5) {
-            0 | 1 => faults.push(fault(Kind::IsolateCell { cell })),
-            2 => {
-                faults.extend(
-                    (cell..hosts)
-                        .step_by(CELLS)
-                        .map(|host| fault(Kind::Reboot { host })),
-                );
-                faults.push(fault(Kind::KillCoordinator { member: cell }));
-            }
-            3 => faults.push(fault(Kind::PreferCell { cell })),
-            draw => faults.push(fault(Kind::CloseCell {
-                cell,
-                excludes: draw == 5,
-            })),
-        }
-        at_ms += random.between(100, 10_000);
-    }
-    faults
 }
 
 /// A few changes of the durability policy in each run.

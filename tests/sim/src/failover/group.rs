@@ -105,6 +105,7 @@ impl World {
                         );
                     }
                 }
+                Effect::SendPace { alias, pace } => super::pace::send(self, member, &alias, pace),
                 Effect::PublishRouting(update) => {
                     self.check_routing(&update.snapshot);
                     for host in 0..self.hosts.len() {

@@ -59,6 +59,7 @@ pub struct Agent {
     pub busy: bool,
     pub reported_ms: u64,
     pub last_report: Option<Report>,
+    pub pace: vt_proto::wire::ReportPace,
 }
 
 /// A host with a tablet.

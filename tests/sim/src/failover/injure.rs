@@ -138,6 +138,17 @@ impl World {
                     )
                 });
             }
+            Kind::NameRegion { cell } => {
+                let region = Some(if *cell == 0 { "east" } else { "west" }.to_owned());
+                let request = intent::cells::Request {
+                    region,
+                    ..Default::default()
+                };
+                change_cell(self, *cell, &request);
+            }
+            Kind::SwitchRegion { to } => self.ask("region", |core, id, now| {
+                intent::regions::move_to(&core.leader_view(now), (to, false), id)
+            }),
             Kind::Switchover { to } => self.ask_switchover(*to),
             Kind::Policy { acks, cross_cell } => self.ask_policy(*acks, *cross_cell),
             Kind::CreateKeyspace { number } => self.ask_keyspace(*number),
@@ -241,7 +252,8 @@ impl World {
         state.alive = true;
         state.life += 1;
         state.paused_until_ms = 0;
-        state.core = vt_coordinator_core::Core::new(state.snapshot.clone());
+        state.core = vt_coordinator_core::Core::new(state.snapshot.clone())
+            .with_quiet_from(state.quiet_from);
         state.stepped_ms = self.now_ms;
         let life = state.life;
         // Raft does not let a restarted member resume leadership in its old term.
@@ -283,12 +295,9 @@ impl World {
         let request = intent::cells::Request {
             is_drained: (!excludes).then_some(is_on),
             is_excluded: excludes.then_some(is_on),
-            coordinators: None,
+            ..Default::default()
         };
-        self.ask("cell", |core, id, now| {
-            let change = (&cell_name(cell), &request);
-            intent::cells::change(core.state(), core.members(), change, id, now)
-        });
+        change_cell(self, cell, &request);
     }
 
     fn ask_deletion(&mut self, host: usize) {
@@ -385,4 +394,11 @@ impl World {
             self.after(300, SimEvent::AgentStart { host });
         }
     }
+}
+
+fn change_cell(world: &mut World, cell: usize, request: &intent::cells::Request) {
+    world.ask("cell", |core, id, now| {
+        let change = (&cell_name(cell), request);
+        intent::cells::change(core.state(), core.members(), change, id, now)
+    });
 }

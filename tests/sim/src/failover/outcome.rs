@@ -19,6 +19,7 @@ impl World {
             seen: Seen {
                 epochs: promised.max().unwrap_or_default(),
                 moved: self.moved,
+                quiet_reports: self.quiet_reports,
                 locked_out,
                 deleted,
                 acknowledged: self.acked_writes.count(),

@@ -14,6 +14,8 @@ pub struct Plan {
     pub read_only: bool,
     /// There is a second replica set, and a sharded keyspace on both.
     pub sharded: bool,
+    /// The cluster counts as large, so that a healthy replica set reports only every few seconds.
+    pub quiet: bool,
 }
 
 impl Plan {
@@ -26,6 +28,7 @@ impl Plan {
             run_options: RunOptions::default(),
             read_only: false,
             sharded: false,
+            quiet: false,
         }
     }
 }
@@ -40,4 +43,5 @@ pub struct Seen {
     /// How often a replica was removed from the semi-sync replicas because the primary had locked its account.
     pub locked_out: usize,
     pub deleted: usize,
+    pub quiet_reports: usize,
 }

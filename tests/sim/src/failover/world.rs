@@ -122,6 +122,11 @@ pub(super) enum SimEvent {
         connection: u64,
         desired: Box<Desired>,
     },
+    PaceArrives {
+        host: usize,
+        connection: u64,
+        pace: vt_proto::wire::ReportPace,
+    },
     WritesGoOn {
         host: usize,
         since_ms: u64,
@@ -168,6 +173,7 @@ pub(super) struct World {
     pub(super) acknowledged_ms: BTreeMap<usize, u64>,
     /// How often writes had to move to another tablet because of a disk fault.
     pub(super) moved: usize,
+    pub(super) quiet_reports: usize,
     pub(super) one_primary: OnePrimary,
     pub(super) acked_writes: AckedWrites,
     pub(super) acknowledgements: Acknowledgements,
@@ -237,7 +243,7 @@ impl World {
         faults.extend(beside(plan.seed, plan.focus, count, MEMBERS));
         let mut members_random = random.fork("members");
         let members: Vec<Member> = (0..MEMBERS)
-            .map(|_| Member::new(&mut members_random))
+            .map(|_| Member::new(&mut members_random, if plan.quiet { 1 } else { usize::MAX }))
             .collect();
         let mut log = Log::default();
         log.entries.extend((acks > 1).then(|| policy(&set, acks)));
@@ -265,6 +271,7 @@ impl World {
             acknowledged_since_heal: false,
             acknowledged_ms: BTreeMap::new(),
             moved: 0,
+            quiet_reports: 0,
             one_primary: OnePrimary::default(),
             acked_writes: AckedWrites::default(),
             acknowledgements: Acknowledgements::default(),
@@ -388,9 +395,7 @@ impl World {
                 action,
                 promised,
                 incarnation,
-            } => {
-                self.action_done(host, life, action, promised, incarnation);
-            }
+            } => self.action_done(host, life, action, promised, incarnation),
             SimEvent::MysqldReady { host, incarnation } => self.mysqld_ready(host, incarnation),
             SimEvent::IoStep { host } => self.io_step(host),
             SimEvent::ApplyStep { host } => self.apply_step(host),
@@ -400,9 +405,7 @@ impl World {
                 connection,
                 order,
                 transaction,
-            } => {
-                self.relay_arrives(host, source, (connection, order), transaction);
-            }
+            } => self.relay_arrives(host, source, (connection, order), transaction),
             SimEvent::Ack {
                 source,
                 incarnation,
@@ -423,25 +426,24 @@ impl World {
                 host,
                 connection,
                 report,
-            } => {
-                self.report_arrives(member, life, host, connection, report);
-            }
+            } => self.report_arrives(member, life, host, connection, report),
             SimEvent::StreamEnds {
                 member,
                 life,
                 host,
                 connection,
-            } => {
-                self.stream_ends(member, life, host, connection);
-            }
+            } => self.stream_ends(member, life, host, connection),
             SimEvent::DesiredArrives {
                 host,
                 life,
                 connection,
                 desired,
-            } => {
-                self.desired_arrives(host, life, connection, *desired);
-            }
+            } => self.desired_arrives(host, life, connection, *desired),
+            SimEvent::PaceArrives {
+                host,
+                connection,
+                pace,
+            } => super::pace::arrives(self, host, connection, pace),
             SimEvent::RoutingArrives { host, update } => self.routing_arrives(host, &update),
             SimEvent::WritesGoOn { host, since_ms } => self.writes_go_on(host, since_ms),
             SimEvent::FaultBegins { index } => self.fault_begins(index),

@@ -63,6 +63,7 @@ impl Host {
             tick_us: tick_ms * MS,
             wall_offset_ms: random.between(0, 100_000),
             limits: Limits {
+                quiet_from_tablets: usize::MAX,
                 snapshot_every_entries: *random.pick(&[15, 40, 150]),
                 log_bytes: *random.pick(&[4 << 10, 32 << 20]),
                 tail_entries: *random.pick(&[0, 10, 60]),

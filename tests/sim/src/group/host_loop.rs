@@ -220,6 +220,7 @@ impl World {
             }
             Output::HandingOver { .. }
             | Output::SendDesired(_)
+            | Output::SendPace { .. }
             | Output::PublishRouting(_)
             | Output::Withdraw
             | Output::Decided { .. } => {}

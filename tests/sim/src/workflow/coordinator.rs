@@ -204,7 +204,7 @@ impl Coordinator {
 
     /// Simulates a change of leader: the new one has no agent reports yet.
     pub fn change_leader(&mut self, now_ms: u64) {
-        self.health.restart(at(now_ms));
+        self.health.restart(at(now_ms), 0);
     }
 
     pub fn hear(

@@ -127,6 +127,28 @@ fn no_acknowledged_write_is_lost_when_whole_cells_fail_or_are_drained_or_exclude
     SEEDS.hold(1, with(Focus::Cells));
 }
 
+/// Each seed takes one of the mixes of faults.
+#[test]
+fn no_acknowledged_write_is_lost_when_healthy_replica_sets_report_seldom() {
+    use Focus::{All, Cells, Disconnection, Disks, HostLoss, Leadership, Policy, Slow};
+    let mixes = [
+        All,
+        Cells,
+        Disconnection,
+        Disks,
+        HostLoss,
+        Leadership,
+        Policy,
+        Slow,
+    ];
+    let plan = move |seed| Plan {
+        quiet: true,
+        ..with(mixes[seed as usize % mixes.len()])(seed)
+    };
+    SEEDS.hold(1, plan);
+    assert!(tell(&plan(1)).seen.quiet_reports > 0);
+}
+
 /// A deleted tablet acknowledges nothing, although its mysqld keeps running. It rejoins as a new tablet.
 #[test]
 fn a_deleted_tablet_sends_no_semi_sync_acknowledgements() {

@@ -12,9 +12,9 @@ use std::{
 use anyhow::{Context, bail};
 use prost::Message;
 use tokio::{
-    sync::Notify,
+    sync::{Notify, Semaphore},
     task::JoinSet,
-    time::{Instant, timeout},
+    time::{sleep, timeout},
 };
 use vt_proto::wire::{
     self, ReplicaSetRoute, WatchRoutingRequest, routing_client::RoutingClient,
@@ -27,6 +27,12 @@ use crate::bench::client::ApiEndpoint;
 const NEWS_TIMEOUT: Duration = Duration::from_secs(30);
 /// Enough for the full routing state of the largest planned topology, with a margin.
 const MESSAGE_BYTES_MAX: usize = 256 << 20;
+/// The ping interval of a real router.
+const KEEPALIVE: Duration = Duration::from_millis(450);
+/// The pause between two attempts to connect.
+const PAUSE: Duration = Duration::from_millis(200);
+/// Real routers each have a processor for their handshakes. Here only so many begin theirs at a time.
+const STARTING_MAX: usize = 4;
 
 /// The replica set and epoch that all routers are waiting for.
 #[derive(Clone, Default)]
@@ -39,6 +45,7 @@ struct Target {
 #[derive(Default)]
 struct Board {
     target: Mutex<Target>,
+    served: AtomicUsize,
     missing: AtomicUsize,
     none_missing: Notify,
 }
@@ -51,35 +58,40 @@ pub struct Routers {
 }
 
 impl Routers {
-    /// Opens the watches; each router has the whole state when this returns.
-    pub async fn open(members: &[ApiEndpoint], count: usize) -> anyhow::Result<Self> {
-        let board = Arc::new(Board::default());
+    pub fn start(members: &[ApiEndpoint], count: usize) -> Self {
+        let (board, starting) = (
+            Arc::new(Board::default()),
+            Arc::new(Semaphore::new(STARTING_MAX)),
+        );
         let mut tasks = JoinSet::new();
-        for (number, member) in members.iter().cycle().take(count).enumerate() {
-            let client = RoutingClient::new(member.connect().await?);
-            let mut client = client.max_decoding_message_size(MESSAGE_BYTES_MAX);
-            let request = WatchRoutingRequest {
-                cluster_id: String::new(),
-                router: format!("router{number}:3306"),
-                after: None,
-                relay: false,
+        for number in 0..count {
+            let (board, starting, members) = (board.clone(), starting.clone(), members.to_vec());
+            let mut router = Router {
+                number,
+                board,
+                starting,
+                last: None,
+                done: 0,
             };
-            let mut news = client.watch(request).await?.into_inner();
-            news.message().await?.context("the watch has ended")?;
-            let board = board.clone();
             tasks.spawn(async move {
-                let mut done = 0;
-                loop {
-                    let update = news.message().await?.context("the watch has ended")?;
-                    look(&board, update, &mut done)?;
+                for member in members.iter().cycle().skip(number) {
+                    // Like a real router, it tries the next member after any error.
+                    drop(router.watch(member).await);
+                    sleep(PAUSE).await;
                 }
+                Ok(())
             });
         }
-        Ok(Self {
+        Self {
             board,
             tasks,
             count,
-        })
+        }
+    }
+
+    /// Whether each has had a routing snapshot.
+    pub fn are_served(&self) -> bool {
+        self.board.served.load(Ordering::Relaxed) == self.count
     }
 
     /// Makes all routers wait for this epoch of the replica set.
@@ -92,19 +104,68 @@ impl Routers {
     }
 
     /// Waits until all routers have received the expected epoch.
-    pub async fn all(&mut self) -> anyhow::Result<Instant> {
+    pub async fn all(&mut self) -> anyhow::Result<()> {
         let all = timeout(NEWS_TIMEOUT, self.board.none_missing.notified());
         tokio::select! {
             reached = all => {
                 let missing = self.board.missing.load(Ordering::Acquire);
                 reached.with_context(|| format!("{missing} of {} routers did not get an epoch", self.count))?;
-                Ok(Instant::now())
+                Ok(())
             }
             Some(ended) = self.tasks.join_next() => {
                 ended.context("a router has panicked")??;
                 bail!("a router has ended");
             }
         }
+    }
+}
+
+struct Router {
+    number: usize,
+    board: Arc<Board>,
+    starting: Arc<Semaphore>,
+    /// Updates are decoded only when needed: real routers do that on processors of their own.
+    last: Option<Update>,
+    /// The number of the last target that it has reached.
+    done: u64,
+}
+
+impl Router {
+    async fn watch(&mut self, member: &ApiEndpoint) -> anyhow::Result<()> {
+        let turn = self.starting.acquire().await?;
+        let endpoint = member
+            .endpoint_of_agents()?
+            .http2_keep_alive_interval(KEEPALIVE);
+        let channel = endpoint
+            .keep_alive_timeout(KEEPALIVE)
+            .keep_alive_while_idle(true)
+            .connect()
+            .await?;
+        let mut client = RoutingClient::new(channel).max_decoding_message_size(MESSAGE_BYTES_MAX);
+        let request = WatchRoutingRequest {
+            router: format!("router{}:3306", self.number),
+            after: match self.last.clone() {
+                Some(Update::Full(body)) => {
+                    let wire::RoutingSnapshot {
+                        revision, health, ..
+                    } = Message::decode(body)?;
+                    Some(wire::RoutingVersion { revision, health })
+                }
+                Some(Update::Delta(body)) => wire::RoutingDelta::decode(body)?.to,
+                None => None,
+            },
+            ..WatchRoutingRequest::default()
+        };
+        let mut news = client.watch(request).await?.into_inner();
+        drop(turn);
+        while let Some(update) = news.message().await?.and_then(|it| it.update) {
+            look(&self.board, update.clone(), &mut self.done)?;
+            let is_first = self.last.replace(update).is_none();
+            self.board
+                .served
+                .fetch_add(is_first.into(), Ordering::Relaxed);
+        }
+        Ok(())
     }
 }
 
@@ -115,14 +176,17 @@ impl Board {
 }
 
 /// Counts a router as up to date if `update` has the awaited epoch. `done` prevents counting it twice.
-fn look(board: &Board, update: wire::RoutingUpdate, done: &mut u64) -> anyhow::Result<()> {
-    let sets = match update.update.context("an update without contents")? {
+fn look(board: &Board, update: Update, done: &mut u64) -> anyhow::Result<()> {
+    let target = board.lock();
+    if *done == target.number {
+        return Ok(());
+    }
+    let sets = match update {
         Update::Full(body) => wire::RoutingSnapshot::decode(body)?.replica_sets,
         Update::Delta(body) => wire::RoutingDelta::decode(body)?.replica_sets,
     };
-    let target = board.lock();
     let fits = |set: &ReplicaSetRoute| set.name == target.replica_set && set.epoch >= target.epoch;
-    if *done != target.number && sets.iter().any(fits) {
+    if sets.iter().any(fits) {
         *done = target.number;
         if board.missing.fetch_sub(1, Ordering::AcqRel) == 1 {
             board.none_missing.notify_one();

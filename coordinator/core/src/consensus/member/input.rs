@@ -43,6 +43,10 @@ pub enum Input {
     },
     Report(Box<Report>),
     StreamEnded(TabletAlias),
+    /// See [`crate::event::Event::Overloaded`].
+    Overloaded {
+        deaf_ms: u64,
+    },
     /// The routing snapshot that the leader has published, passed on to this follower.
     Relayed(Arc<RoutingSnapshot>),
     /// All writes up to this sequence number are on disk.
@@ -86,6 +90,11 @@ pub enum Output {
     },
     /// The newest desired state of one agent. It replaces any earlier one that has not been sent yet.
     SendDesired(Box<Desired>),
+    /// How often one agent should report.
+    SendPace {
+        alias: TabletAlias,
+        pace: wire::ReportPace,
+    },
     /// A routing update for routers, relative to the previous update.
     PublishRouting(RoutingUpdate),
     /// This member is no longer the leader, so the routing that it published must not be served to new clients.

@@ -1,8 +1,6 @@
 //! The switching phase: a planned change away from a running primary. It can be rolled back until the old primary
 //! reports that it is read-only.
 
-use std::collections::BTreeSet;
-
 use vt_proto::{
     audit::{EventKind, EvidenceName},
     epoch::Generation,
@@ -199,7 +197,7 @@ fn hand_over(
         writer: writer_to_be(situation, candidate),
         restart_after: None,
         // Account lockouts end: a tablet that still replicates from the old primary cannot acknowledge for the new one.
-        locked_out: BTreeSet::new(),
+        locked_out: old.stranded.clone(),
         given_up: 0,
         ..old.without_steps()
     };

@@ -60,6 +60,8 @@ fn replica_set(name: &str) -> RecordValue {
         locked_out: Default::default(),
         given_up: 0,
         writer: None,
+        stranded: Default::default(),
+        forced_epoch: Default::default(),
         history: Vec::new(),
     })
 }

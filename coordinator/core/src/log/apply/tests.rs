@@ -45,6 +45,8 @@ fn replica_set(name: &str, epoch: u64, phase: Phase, primary: Option<&str>) -> R
         locked_out: Default::default(),
         given_up: 0,
         writer: None,
+        stranded: Default::default(),
+        forced_epoch: Default::default(),
         history: Vec::new(),
     }
 }

@@ -104,6 +104,8 @@ fn replica_set() -> impl Strategy<Value = ReplicaSet> {
         locked_out: rest.2.1.into_iter().collect(),
         given_up: rest.2.2,
         writer: rest.2.3,
+        stranded: Default::default(),
+        forced_epoch: Default::default(),
         raising: rest.3.map(|(acks, ordered)| Raising { acks, ordered }),
         history: rest.1,
     })
@@ -355,6 +357,8 @@ fn records_that_log_format_one_cannot_express_are_encoded_in_a_newer_format() {
         locked_out: Default::default(),
         given_up: 0,
         writer: None,
+        stranded: Default::default(),
+        forced_epoch: Default::default(),
         raising: None,
         history: Vec::new(),
     };

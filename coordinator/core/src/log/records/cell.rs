@@ -28,7 +28,7 @@ impl Record for CellPolicy {
     const FORMAT: u32 = format::CELLS;
     const WRITTEN_BY: Option<&'static str> = Some("`vtctl cell`");
 
-    /// No desired state depends on it, and each replica set is looked at within a second anyway.
+    /// No desired state depends on it, and each replica set is looked at every few seconds anyway.
     fn concerns(&self) -> Concerns<'_> {
         Concerns::NoSet
     }

@@ -1,0 +1,1 @@
+"""Moves between two regions, on real servers."""
