@@ -68,6 +68,10 @@ async fn backups_taken_during_writes_and_ddl_restore_correctly() {
     let order = bed.order("hot");
     order.pace.set(50 << 20);
     let hot = bed.take(order).await.unwrap();
+    // mysqld may count the finished CLONE as running until the DDL that overlapped it has ended.
+    bed.live
+        .sql("LOCK INSTANCE FOR BACKUP; UNLOCK INSTANCE")
+        .await;
     let local = bed
         .take(Take {
             local: true,
