@@ -19,6 +19,7 @@ mod query;
 mod reference_tables;
 mod sequence;
 mod skip_locked;
+mod stars;
 mod stream;
 mod update_delete;
 pub mod variables;
@@ -55,9 +56,11 @@ pub const PASSES: &[Pass] = &[
     pass("exists", Query(exists::run)),
     pass("lists", Query(query::lists)),
     pass("stream", Query(stream::run)),
+    pass("stars", Query(stars::of_query)),
     pass("reduce", Query(query::reduce)),
     pass("target", Query(query::target)),
 
+    pass("insert_stars", Tables(stars::of_insert)),
     pass("unsharded_insert", Tables(insert::unsharded)),
     pass("unknown_table", Insert(insert::unknown_table)),
     pass("sequence", Values(sequence::fill_ids)),
