@@ -140,7 +140,8 @@ impl Session {
         };
         let error = restated.as_ref().unwrap_or(error);
 
-        if self.context.names.is_some() {
+        // This error is about the diagnostics themselves, and is reported only once.
+        if self.context.names.is_some() || !matches!(error, RouterError::DiagnosticsLost) {
             self.context
                 .keep_diagnostics(Diagnostics::of_warning("Error", error));
         }

@@ -317,9 +317,13 @@ async fn asking_for_diagnostics_of_a_lost_connection_is_an_error() {
         app.query_drop(before).await.unwrap();
         server.kill_sessions_of_the_router().await;
         assert_eq!(code(app.query_drop(asked).await), expected, "{asked}");
-        // The error is reported only once. Afterwards there are no warnings.
+        // The error is reported only once. One that is not about the diagnostics is then among them.
         let warnings: Vec<(String, u16, String)> = app.query("SHOW WARNINGS").await.unwrap();
-        assert_eq!(warnings, []);
+        let shown = Vec::from_iter(warnings.iter().map(|it| it.1));
+        assert_eq!(
+            shown,
+            Vec::from_iter((expected != DIAGNOSTICS_LOST).then_some(expected))
+        );
         app.query_drop("SELECT 1/0").await.unwrap();
         server.kill_sessions_of_the_router().await;
         assert_eq!(one::<i32>(&mut app, "SELECT 7").await, 7);

@@ -5,11 +5,11 @@ use vt_proto::{
     backups::HOUR_MS,
     ids::{KeyspaceName, UserName},
     query_rule::{Action, QueryRule, StatementId},
-    wire::{ChangeQueryRulesRequest, ListQueryRulesRequest},
+    wire::{ChangeQueryRulesRequest, ListQueryRulesRequest, ListUsersRequest},
 };
 
 use crate::{
-    client::{Client, OnCallClient, request_id},
+    client::{AdminClient, Client, OnCallClient, request_id},
     failure::{Failure, Kind},
     global::Global,
     output,
@@ -75,6 +75,9 @@ impl Selection {
         let duration_ms = self
             .duration_ms
             .or(is_for_incident.then_some(USUAL_DURATION_MS));
+        if let Some(user) = &self.user {
+            note_if_unknown(user, global).await;
+        }
         let conditions = QueryRule {
             statement: self.statement,
             user: self.user,
@@ -85,6 +88,22 @@ impl Selection {
             ..QueryRule::new(Action::Block, 1)
         };
         set(global, (conditions, actions), duration_ms.unwrap_or(0)).await
+    }
+}
+
+/// The rule is set anyway, because the coordinators do not know the users in the routers' own files.
+async fn note_if_unknown(user: &UserName, global: &Global) {
+    let Ok(mut client) = global.client() else {
+        return;
+    };
+    let listed = client.call(ListUsersRequest::default(), AdminClient::list_users);
+    if listed
+        .await
+        .is_ok_and(|all| all.users.iter().all(|it| it.name != user.as_str()))
+    {
+        output::note(&format!(
+            "`vtctl user list` has no user {user}: the rule applies only if a router's users file has that name"
+        ));
     }
 }
 
