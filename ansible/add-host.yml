@@ -23,7 +23,7 @@
 
     - name: Note whether this host is new
       vars:
-        voters: "{{ vitrail_group.members | selectattr('part', 'eq', 'voter') | map(attribute='id') | list }}"
+        voters: "{{ vitrail_group.members | selectattr('part', 'in', ['voter', 'non-voter']) | map(attribute='id') | list }}"
         own: "{{ vitrail_tablets | selectattr('alias', 'eq', vitrail_alias | default('')) | first | default({}) }}"
         has_data: "{{ own.role | default('') == 'primary' or own.report.replication.lag_ms | default(none) is not none }}"
       when: >-
@@ -94,7 +94,7 @@
         argv: "{{ vitrail_vtctl + ['coordinator', 'list'] }}"
       register: members
       until: >-
-        members.rc == 0 and vitrail_member_id | int in (members.stdout | from_json).members | selectattr('part', 'eq', 'voter') | map(attribute='id')
+        members.rc == 0 and vitrail_member_id | int in (members.stdout | from_json).members | selectattr('part', 'in', ['voter', 'non-voter']) | map(attribute='id')
       retries: "{{ vitrail_gate_seconds | int // 2 }}"
       delay: 2
       changed_when: false

@@ -351,6 +351,11 @@ fn routing_watch(
         shared: shared.clone(),
         data_dir: config.data_dir.clone(),
         known,
+        used: publish.0.used().clone(),
+        own_set: config
+            .tablet
+            .as_ref()
+            .map(|it| it.0.replica_set.to_string()),
         router: router.map_or_else(|| name(config), |it| it.local_address().to_string()),
         publish,
     }

@@ -47,6 +47,7 @@ mod install;
 mod locks;
 mod log_names;
 mod probes;
+mod region;
 mod reporter;
 mod reserved_connections;
 mod startup_error;
@@ -531,7 +532,8 @@ impl Supervisor {
             }
         };
         let ends = self.work_ends.0.clone();
-        let doing = self.host.work(work.clone(), self.tablet.alias.clone());
+        let (alias, desired) = (self.tablet.alias.clone(), self.desired.as_ref());
+        let doing = self.host.work(work.clone(), alias, desired);
         let task = tokio::spawn(async move {
             let outcome = doing.await;
             // The receiver lives as long as the supervisor.

@@ -76,8 +76,8 @@ const VSCHEMA_BYTES_MAX: usize = 2 * vt_vschema::limits::BYTES_MAX;
 const REPORT_BYTES_MAX: usize = 4 << 20;
 /// The size limit of a router's list of sessions, which has a bounded number of rows.
 const SESSIONS_BYTES_MAX: usize = 4 << 20;
-/// The size limit of a router's watch request, which has only two short strings.
-const WATCH_BYTES_MAX: usize = 4 << 10;
+/// The size limit of a router's watch request, which may name all replica sets.
+const WATCH_BYTES_MAX: usize = 1 << 20;
 
 /// Serves the three streams that an agent opens: `agent`, `routing` and `router_link`.
 #[derive(Clone)]

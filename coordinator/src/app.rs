@@ -95,6 +95,10 @@ impl App {
             );
         }
         let (handle, inbox, channels) = Handle::new();
+        handle
+            .feed()
+            .selections
+            .set_large_from(config.quiet_from_tablets);
         Ok(Self {
             handle,
             metrics,

@@ -185,21 +185,24 @@ impl Console {
             self.api.clone(),
             format!("console-{:032x}", rand::random::<u128>()),
         );
-        let page = self.api.node.read(false, move |core, status| {
-            pages::render(&View {
-                sight: ClusterView { core, status },
-                // The findings are computed now, so that they agree with the figures in the tables.
-                found: &api.findings(ClusterView { core, status }, !visitor.sees_all()),
-                sizes: &sizes,
-                history: &api.monitor.history(),
-                activity: &activity,
-                scan: &|set| api.monitor.stores.scan(set),
-                visitor,
-                request: &request,
-                request_id,
-                refusal,
-            })
-        });
+        let page = self
+            .api
+            .monitor
+            .read_aside(&self.api.node, false, move |core, status| {
+                pages::render(&View {
+                    sight: ClusterView { core, status },
+                    // The findings are computed now, so that they agree with the figures in the tables.
+                    found: &api.findings(ClusterView { core, status }, !visitor.sees_all()),
+                    sizes: &sizes,
+                    history: &api.monitor.history(),
+                    activity: &activity,
+                    scan: &|set| api.monitor.stores.scan(set),
+                    visitor,
+                    request: &request,
+                    request_id,
+                    refusal,
+                })
+            });
         page.await.map_err(error::of_read)
     }
 }

@@ -8,6 +8,7 @@ use std::{
 };
 
 use vt_coordinator_core::{
+    Core, Mirror,
     consensus::member::NodeStatus,
     findings::{ClusterView, Finding, Hosts, TableProblems, findings, table_findings},
     log::command::RecordKey,
@@ -15,7 +16,11 @@ use vt_coordinator_core::{
 use vt_proto::audit::FindingId;
 use vt_tls::live::Live;
 
-use crate::{metrics::Metrics, node::Handle, stores::Stores};
+use crate::{
+    metrics::Metrics,
+    node::{Handle, ReadError},
+    stores::Stores,
+};
 
 pub mod history;
 pub mod overloads;
@@ -26,9 +31,10 @@ use overloads::Overloads;
 use targets::Targets;
 
 const LOOK_INTERVAL: Duration = Duration::from_secs(1);
-/// In a large cluster the pause is this many times the time of the last look, because the node waits for it.
+/// In a large cluster the pause is this many times the time of the last look.
 const PAUSE_FACTOR: u32 = 100;
 const PAUSE_MAX: Duration = Duration::from_secs(5);
+const TURN_TIME_MAX: Duration = Duration::from_secs(5);
 
 /// The findings at one moment, with the time at which each first appeared.
 #[derive(Default)]
@@ -89,6 +95,7 @@ pub struct Monitor {
     table_problems: Mutex<TableProblems>,
     history: Mutex<History>,
     targets: Mutex<Targets>,
+    mirror: Arc<tokio::sync::Mutex<Mirror>>,
 }
 
 impl Monitor {
@@ -102,6 +109,7 @@ impl Monitor {
             table_problems: Mutex::default(),
             history: Mutex::default(),
             targets: Mutex::default(),
+            mirror: Arc::default(),
         }
     }
 
@@ -121,6 +129,24 @@ impl Monitor {
 
     pub fn targets(&self) -> MutexGuard<'_, Targets> {
         self.targets.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Like [`Handle::read`], for work that grows with the cluster: it runs on a copy, and on another thread.
+    pub async fn read_aside<T: Send + 'static>(
+        &self,
+        node: &Handle,
+        linearizable: bool,
+        look: impl FnOnce(&Core, &NodeStatus) -> T + Send + 'static,
+    ) -> Result<T, ReadError> {
+        let turn = tokio::time::timeout(TURN_TIME_MAX, self.mirror.clone().lock_owned());
+        let mut mirror = turn.await.map_err(|_| ReadError::TimedOut)?;
+        let copying = node.read(linearizable, move |core, status| {
+            mirror.follow(core);
+            (mirror, status.clone())
+        });
+        let (mut mirror, status) = copying.await?;
+        let looking = tokio::task::spawn_blocking(move || look(mirror.core(), &status));
+        looking.await.map_err(|_| ReadError::Stopped)
     }
 
     /// Computes the findings now. A follower gets no reports from agents, so it has none.
@@ -154,8 +180,8 @@ impl Monitor {
         loop {
             tokio::time::sleep(pause).await;
             let monitor = self.clone();
-            let Ok((found, took)) = node
-                .read(false, move |core, status| {
+            let Ok((found, took)) = self
+                .read_aside(&node, false, move |core, status| {
                     let began = Instant::now();
                     (monitor.look(ClusterView { core, status }), began.elapsed())
                 })

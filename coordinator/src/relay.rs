@@ -126,6 +126,7 @@ impl Relay {
             router: format!("coordinator {}", status.id),
             after: after.map(|snapshot| snapshot.version.into()),
             relay: true,
+            ..Default::default()
         });
         let response = timeout(OPEN_TIMEOUT, opening).await;
         let response =

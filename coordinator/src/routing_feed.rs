@@ -8,12 +8,16 @@ use std::{
     sync::{Arc, Mutex, MutexGuard, PoisonError},
 };
 
+mod selections;
+
 use prost::{Message, bytes::Bytes};
 use tokio::sync::watch;
 use vt_proto::{
     routing::{RoutingDelta, RoutingSnapshot, RoutingUpdate, RoutingVersion},
     wire::{self, routing_update::Update},
 };
+
+pub use selections::{Selection, Selections};
 
 /// How many deltas are kept for lagging subscribers. That covers some minutes in a quiet cluster.
 const DELTAS_MAX: usize = 1_024;
@@ -36,6 +40,7 @@ pub struct RoutingFeed {
     /// The encoded full snapshot. Readers hold this lock longer than `inner`.
     full: Mutex<Option<Full>>,
     changed: watch::Sender<Option<RoutingVersion>>,
+    pub selections: Selections,
 }
 
 #[derive(Default)]
@@ -70,6 +75,7 @@ impl EncodedDelta {
             to: self.delta.to,
             update: wire::RoutingUpdate {
                 update: Some(Update::Delta(self.body.clone())),
+                is_large: false,
             },
         }
     }
@@ -88,6 +94,7 @@ impl Full {
             to: self.version,
             update: wire::RoutingUpdate {
                 update: Some(Update::Full(self.body.clone())),
+                is_large: false,
             },
         }
     }
@@ -107,7 +114,7 @@ impl RoutingFeed {
     pub fn take(&self, update: RoutingUpdate) {
         let RoutingUpdate { snapshot, delta } = update;
         let version = snapshot.version;
-        let mut inner = self.lock();
+        let (mut inner, mut news) = (self.lock(), None);
         if let Some(current) = &inner.current {
             if snapshot.version <= current.version {
                 return;
@@ -116,11 +123,14 @@ impl RoutingFeed {
             let delta = delta.filter(|delta| delta.from == current.version);
             let delta =
                 delta.unwrap_or_else(|| Arc::new(RoutingDelta::between(current, &snapshot)));
+            news = Some(delta.clone()).filter(|it| !selections::concerns_all(current, it));
             inner.push(EncodedDelta::of(delta));
         }
+        self.selections.count(&snapshot);
         inner.current = Some(snapshot);
         drop(inner);
         self.changed.send_replace(Some(version));
+        self.selections.wake(news.as_deref());
     }
 
     /// The update for a subscriber at version `after`: a delta or a full snapshot. None if nothing is newer.
@@ -222,7 +232,7 @@ mod tests {
     use super::*;
 
     /// The test snapshot of a revision. Two of the `sets` replica sets change at a time, in rotation.
-    fn snapshot(revision: u64, sets: u64) -> Arc<RoutingSnapshot> {
+    pub(super) fn snapshot(revision: u64, sets: u64) -> Arc<RoutingSnapshot> {
         let mut names: Vec<String> = (0..sets).map(|n| format!("rs-{n}")).collect();
         names.sort();
         let set = |name: String| {

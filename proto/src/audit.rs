@@ -198,6 +198,7 @@ words! {
         RowsHidden = "rows-hidden",
         IdsDoubled = "ids-doubled",
         KeyUnenforced = "key-unenforced",
+        ShardsDiffer = "shards-differ",
         SharedAccount = "shared-account",
         CoordinatorMissing = "coordinator-missing",
         CertificateSoon = "certificate-soon",

@@ -81,6 +81,8 @@ pub struct Desired {
     /// Non-empty while shards are being moved to this replica set by CLONE. The replication source is then another
     /// set's primary, and a tablet that lacks these transactions must clone that primary.
     pub clone_base: GtidSet,
+    /// The epoch of the replica set's last forced move, or zero. The first primary after it skips ids in all sequences.
+    pub forced_epoch: Epoch,
 }
 
 impl Desired {

@@ -121,6 +121,8 @@ pub struct ReplicaRoute {
     /// Whether the replica was replicating without errors at its last report.
     pub healthy: bool,
     pub lag_ms: Option<u64>,
+    /// Its last check has found rows that differ from the primary's, so nobody should clone it.
+    pub has_differing_rows: bool,
 }
 
 /// A replica set as routers see it.

@@ -353,6 +353,8 @@ pub enum Standing {
     Voter,
     /// The coordinator should leave the group. Its record is deleted once it has left.
     Leaving,
+    /// The coordinator receives the log, but never votes or leads. A standby region recovers the group from it.
+    NonVoter,
 }
 
 /// The desired membership of one coordinator in the Raft group.

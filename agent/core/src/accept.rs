@@ -166,6 +166,7 @@ mod tests {
         ] {
             let desired = Desired {
                 clone_base: Default::default(),
+                forced_epoch: Default::default(),
                 alias: to.parse().unwrap(),
                 replica_set: "main".parse().unwrap(),
                 generation: Generation(generation),

@@ -22,7 +22,10 @@ const CRASH_LOOP_MS: u64 = 60_000;
 /// The first and the longest delay between restarts in a crash loop.
 const START_PAUSE_MS_MIN: u64 = 1_000;
 const START_PAUSE_MS_MAX: u64 = 60_000;
-/// An IO thread that still runs this long after its start counts as accepted by the source.
+/// An IO thread that still runs this long after its start counts as accepted by the source. A refusal comes only after
+/// about fifteen round trips, and the source may be in another region.
+const ACCEPTED_MS: u64 = 6_000;
+/// An applier that still runs this long after its start has got over its error.
 const SETTLED_MS: u64 = 1_000;
 /// Commits that wait this long are late: an acknowledgement only takes a round trip and a disk write.
 const LATE_MS: u64 = 1_000;
@@ -100,6 +103,8 @@ pub struct Memory {
     pub io_fatal_since_ms: Option<u64>,
     /// When the IO thread was started last.
     pub io_started_ms: Option<u64>,
+    /// The replica's semi-sync setting was changed after that, so the thread's status will not follow it by itself.
+    pub has_new_semi_sync: bool,
     /// When the SQL thread was started last.
     pub sql_started_ms: Option<u64>,
     /// Set while the applier is stopped on an error, with the GTIDs that it had applied.
@@ -148,7 +153,7 @@ impl Memory {
             .is_some_and(|(code, _)| FATAL_IO_ERRORS.contains(code));
         if fatal {
             self.io_fatal_since_ms.get_or_insert(now_ms);
-        } else if self.io_runs_since(now_ms, SETTLED_MS)
+        } else if self.io_runs_since(now_ms, ACCEPTED_MS)
             && observed
                 .channel()
                 .is_some_and(|channel| channel.io == ThreadState::On)
@@ -308,9 +313,10 @@ impl Memory {
         match action {
             Action::StopIoThread => self.io_stopped = Some((promised, incarnation)),
             Action::StartIoThread => {
-                self.io_stopped = None;
-                self.io_started_ms = Some(now_ms);
+                (self.io_stopped, self.io_started_ms) = (None, Some(now_ms));
+                self.has_new_semi_sync = false;
             }
+            Action::SetReplicaSemiSync { .. } => self.has_new_semi_sync = true,
             Action::StartSqlThread => self.sql_started_ms = Some(now_ms),
             // The possible data loss is now recorded on disk, so its evidence need not be kept in memory.
             Action::Persist(Record::InDoubt) => {
@@ -327,13 +333,7 @@ impl Memory {
                 self.given_up_ms = Some(now_ms);
             }
             Action::Clone { .. } => self.at_risk = None,
-            Action::StartMysqld => {
-                let quick = self.mysqld_started.map_or(0, |(at_ms, quick)| {
-                    let lived = now_ms.saturating_sub(at_ms) >= CRASH_LOOP_MS;
-                    if lived { 0 } else { quick.saturating_add(1) }
-                });
-                self.mysqld_started = Some((now_ms, quick));
-            }
+            Action::StartMysqld => self.note_start(now_ms),
             Action::StartWork(Work::Push { acker, .. }) => {
                 self.pushed = Some((incarnation, *acker));
                 if let Some(waiting) = &mut self.waiting {
@@ -353,6 +353,14 @@ impl Memory {
             Action::KeepOrder { generation } => self.kept = Some(*generation),
             _ => {}
         }
+    }
+
+    fn note_start(&mut self, now_ms: u64) {
+        let quick = self.mysqld_started.map_or(0, |(at_ms, quick)| {
+            let lived = now_ms.saturating_sub(at_ms) >= CRASH_LOOP_MS;
+            if lived { 0 } else { quick.saturating_add(1) }
+        });
+        self.mysqld_started = Some((now_ms, quick));
     }
 
     /// Tracks which accounts are unlocked or locked. After a failure that is unknown: the action may have run, or may

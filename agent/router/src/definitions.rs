@@ -4,6 +4,7 @@
 
 mod audit;
 mod cascades;
+mod differences;
 mod entries;
 mod facts;
 mod holders;
@@ -284,6 +285,9 @@ pub async fn announce_ddl(shared: &Shared) {
 /// Waits for a routing snapshot that satisfies `is_wanted`. Returns false on timeout.
 async fn await_routing(worker: &Worker, is_wanted: impl Fn(&RoutingSnapshot) -> bool) -> bool {
     let mut news = worker.topology.subscribe();
+    if !is_wanted(&worker.topology.load()) {
+        worker.topology.used().refresh();
+    }
     let heard =
         async { while !is_wanted(&worker.topology.load()) && news.changed().await.is_ok() {} };
     timeout(NEWS_TIME_MAX, heard).await.is_ok()

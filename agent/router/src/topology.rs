@@ -3,6 +3,7 @@
 //! It never contacts a coordinator: the code that receives a snapshot publishes it here.
 
 mod alters;
+mod used_sets;
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -15,6 +16,8 @@ use vt_proto::epoch::Epoch;
 use vt_proto::ids::{KeyspaceName, ReplicaSetName};
 use vt_proto::routing::{KeyspaceRoute, RoutingSnapshot, RoutingVersion, ServingState};
 use vt_proto::wire::AtomicCommits;
+
+pub use self::used_sets::UsedSets;
 
 /// The routers' view of the cluster. Clones share it.
 #[derive(Debug, Clone)]
@@ -38,6 +41,7 @@ struct Shared {
     /// The routing version at which tables last moved from or to each keyspace. Snapshots forget completed moves.
     table_switches: Mutex<BTreeMap<KeyspaceName, RoutingVersion>>,
     alters: alters::Alters,
+    used: Arc<UsedSets>,
 }
 
 impl Default for Topology {
@@ -59,6 +63,7 @@ impl Topology {
                 highest: Mutex::new(BTreeMap::new()),
                 table_switches: Mutex::default(),
                 alters: alters::Alters::default(),
+                used: Arc::default(),
             }),
         };
         topology.publish(first);
@@ -158,6 +163,12 @@ impl Topology {
     #[must_use]
     pub fn alters(&self) -> &alters::Alters {
         &self.shared.alters
+    }
+
+    #[must_use]
+    #[inline]
+    pub fn used(&self) -> &Arc<UsedSets> {
+        &self.shared.used
     }
 
     #[must_use]

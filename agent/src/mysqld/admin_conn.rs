@@ -145,7 +145,15 @@ impl AdminConn {
         &mut self,
         query: &str,
     ) -> Result<Vec<T>, AdminError> {
-        self.limited(query, QUERY_TIMEOUT, async |conn| conn.query(query).await)
+        self.rows_within(query, QUERY_TIMEOUT).await
+    }
+
+    pub async fn rows_within<T: FromRow + Send + 'static>(
+        &mut self,
+        query: &str,
+        limit: Duration,
+    ) -> Result<Vec<T>, AdminError> {
+        self.limited(query, limit, async |conn| conn.query(query).await)
             .await
     }
 

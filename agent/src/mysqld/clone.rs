@@ -87,6 +87,7 @@ pub async fn clone_from(
     stalled_limit: Duration,
 ) -> Result<Cloned, CloneError> {
     end_prepared(&mut conn).await?;
+    open_schemas(&mut conn).await?;
     let address = format!("{}:{}", donor.host, donor.port);
     let allow = format!(
         "SET GLOBAL clone_valid_donor_list = '{}'",
@@ -152,6 +153,17 @@ async fn replace_data(conn: &mut AdminConn, what: &str, statement: &str) -> Resu
         conn.execute_within(&sql, STALLED_LIMIT).await?;
     }
     conn.execute_secret(what, statement, STATEMENT_LIMIT).await
+}
+
+/// CLONE first drops our schemas, and fails at one that a move has made read-only.
+async fn open_schemas(conn: &mut AdminConn) -> Result<(), AdminError> {
+    let query = "SELECT schema_name FROM information_schema.schemata_extensions WHERE options LIKE '%READ ONLY=1%'";
+    for schema in conn.rows::<String>(query).await? {
+        conn.execute("SET SESSION sql_log_bin = OFF").await?;
+        let open = format!("ALTER SCHEMA {} READ ONLY = 0", quoted_name(&schema));
+        conn.execute(&open).await?;
+    }
+    Ok(())
 }
 
 /// Makes the next CLONE refuse a donor whose certificate no CA in this file has signed; without a file, it accepts any.
@@ -377,6 +389,12 @@ mod tests {
         let mut source = donor.admin().await;
         source.carry_out(&["INSERT INTO d.t VALUES (42)"]).await;
         leave_prepared(&recipient).await;
+        let closed = [
+            "CREATE DATABASE moved",
+            "CREATE TABLE moved.t (i INT PRIMARY KEY)",
+            "ALTER SCHEMA moved READ ONLY = 1",
+        ];
+        recipient.admin().await.carry_out(&closed).await;
         let executed = value(&mut source, "SELECT @@GLOBAL.gtid_executed").await;
         let uuid = "SELECT @@server_uuid";
         let former = value(&mut recipient.admin().await, uuid).await;

@@ -112,36 +112,47 @@ fn trust(ca: Option<&Path>) -> String {
     )
 }
 
-/// Whether the replication channel is configured with this password and CA file.
+/// How a channel reaches its source.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Link<'a> {
+    /// With it, the source's certificate is verified.
+    pub ca: Option<&'a Path>,
+    pub is_compressed: bool,
+}
+
+/// Whether the replication channel is configured with this password and CA file, and compresses if it should.
 pub async fn logs_in_with(
     conn: &mut AdminConn,
     password: &str,
-    ca: Option<&Path>,
+    Link { ca, is_compressed }: Link<'_>,
 ) -> Result<bool, AdminError> {
-    let query = "SELECT COALESCE(user_password, ''), COALESCE(ssl_ca, ''), ssl_verify_server_cert \
-                 FROM mysql.slave_master_info WHERE channel_name = ''";
-    let rows: Vec<(String, String, bool)> = conn.rows(query).await?;
-    Ok(rows == [(password.to_owned(), ca_text(ca), ca.is_some())])
+    let query = format!(
+        "SELECT COALESCE(user_password, ''), COALESCE(ssl_ca, ''), ssl_verify_server_cert, \
+         master_compression_algorithm LIKE '%zstd%' OR NOT {is_compressed} FROM mysql.slave_master_info WHERE channel_name = ''"
+    );
+    let rows: Vec<(String, String, bool, bool)> = conn.rows(&query).await?;
+    Ok(rows == [(password.to_owned(), ca_text(ca), ca.is_some(), true)])
 }
 
 /// Creates the replication channel if `is_new`, or changes its source or account. For a change, the IO thread must be
-/// stopped and the SQL thread running, which keeps the relay log. With `ca`, the source's certificate is verified.
+/// stopped and the SQL thread running, which keeps the relay log.
 pub async fn configure(
     conn: &mut AdminConn,
     source: &Endpoint,
     (user, password): (&str, &str),
-    ca: Option<&Path>,
+    link: Link<'_>,
     is_new: bool,
 ) -> Result<(), AdminError> {
     // The heartbeat is always set, because each CHANGE resets it to half of `replica_net_timeout`.
     let mut statement = format!(
         "CHANGE REPLICATION SOURCE TO SOURCE_HOST = '{}', SOURCE_PORT = {}, SOURCE_USER = '{}', SOURCE_PASSWORD = '{}', \
-         {}, SOURCE_HEARTBEAT_PERIOD = {HEARTBEAT_PERIOD_S}",
+         {}, SOURCE_COMPRESSION_ALGORITHMS = '{}uncompressed', SOURCE_HEARTBEAT_PERIOD = {HEARTBEAT_PERIOD_S}",
         quoted(&source.host),
         source.port,
         quoted(user),
         quoted(password),
-        trust(ca)
+        trust(link.ca),
+        if link.is_compressed { "zstd," } else { "" }
     );
     if is_new {
         // TLS is always available: every server has at least its generated certificate, and cannot turn TLS off.

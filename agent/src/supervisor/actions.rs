@@ -147,6 +147,10 @@ async fn on_connection(host: &mut Host, action: &Action) -> ActionResult {
     }
     let password = host.credentials.replication.expose().to_owned();
     let (user, ca) = (host.replication_user.clone(), host.server_ca.clone());
+    let link = control::Link {
+        ca: ca.as_deref(),
+        is_compressed: host.region.is_standby(),
+    };
     let conn = host.pool.main().await.map_err(said)?;
     let done = match action {
         Action::CutSessions => fence::cut_sessions(conn).await,
@@ -156,7 +160,7 @@ async fn on_connection(host: &mut Host, action: &Action) -> ActionResult {
         Action::StartIoThread => control::start_io_thread(conn).await,
         Action::ConfigureChannel { source } | Action::RepointChannel { source } => {
             let is_new = matches!(action, Action::ConfigureChannel { .. });
-            control::configure(conn, source, (&user, &password), ca.as_deref(), is_new).await
+            control::configure(conn, source, (&user, &password), link, is_new).await
         }
         Action::SetReplicaSemiSync { enabled } => semisync::set_replica(conn, *enabled).await,
         Action::EnableSourceSemiSync { acks } => semisync::enable_source(conn, *acks).await,
@@ -164,7 +168,9 @@ async fn on_connection(host: &mut Host, action: &Action) -> ActionResult {
         other => return Err(format!("{} needs no connection", other.name())),
     };
     if let Action::ConfigureChannel { .. } | Action::RepointChannel { .. } = action {
-        host.channel_login = done.is_ok().then(|| (host.incarnation(), password));
+        host.channel_login = done
+            .is_ok()
+            .then(|| (host.incarnation(), password, link.is_compressed));
     }
     done.map_err(said)
 }
@@ -278,6 +284,18 @@ async fn clone(
             "the donor lacks transactions that this tablet has: {missing}; no data was replaced"
         ));
     }
+    let must_have = own.subtract(may_lose).subtract(&own.subtract(&donor_has));
+    let login = (host.credentials.replication.expose(), ca);
+    let near = host
+        .region
+        .near_donor((donor, &mut donors), login, &must_have);
+    let (donor, donors) = near.await.unwrap_or((donor.clone(), donors));
+    replace_data(host, &donor, donors).await?;
+    host.region.note_cloned();
+    Ok(())
+}
+
+async fn replace_data(host: &mut Host, donor: &Endpoint, donors: Conn) -> ActionResult {
     // CLONE drops all tables, and would wait forever for the locks of an applier inside a partly received transaction.
     let (conn, spare) = host.pool.both().await.map_err(said)?;
     control::stop_threads(conn, spare).await.map_err(said)?;

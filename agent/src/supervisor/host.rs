@@ -26,6 +26,7 @@ use super::{
     is_up,
     locks::Locks,
     probes::Probes,
+    region::Region,
     reserved_connections::{self, RaisedLimit},
     startup_error::StartupError,
     starved::wants_processor,
@@ -49,7 +50,7 @@ use crate::{
         undone_renames::SchemaDirectories,
     },
     replication::{
-        control,
+        control::{self, Link},
         old_server::Asking,
         source::Source,
         status::{self, Interest},
@@ -81,8 +82,9 @@ pub struct Host {
     pub(super) credentials: Credentials,
     /// The CAs that verify other tablets. None: any certificate is accepted.
     pub(super) server_ca: Option<PathBuf>,
-    /// The run of mysqld in which its replication channel was verified to use `server_ca`, and the channel's password.
-    pub(super) channel_login: Option<(u64, String)>,
+    /// The run of mysqld in which its replication channel was verified, with its password and whether it must compress.
+    pub(super) channel_login: Option<(u64, String, bool)>,
+    pub(super) region: Region,
     /// The account with which this tablet replicates.
     pub(super) replication_user: String,
     pub(super) owner: String,
@@ -198,6 +200,7 @@ impl Host {
             passwords: Passwords::from(&*credentials.file()),
             server_ca: config.server_ca().map(Path::to_owned),
             channel_login: None,
+            region: Region::new(tablet, users.snapshots.clone()),
             events: Events::start(layout.socket(), credentials.clone(), users.clone()),
             credentials,
             replication_user: own_account(tablet, mysqld),
@@ -463,10 +466,13 @@ impl Host {
         let known = &mut self.known;
         let mut server = status::observe(conn, interest, &self.replication_user, known).await?;
         let password = self.credentials.replication.expose();
-        let login = Some((self.status.incarnation, password.to_owned()));
+        // An acker is not interrupted for this.
+        let is_compressed = self.region.is_standby() && !server.replica_semi_sync;
+        let login = Some((self.status.incarnation, password.to_owned(), is_compressed));
+        let ca = self.server_ca.as_deref();
         let channel = server.channel.as_mut().filter(|it| it.foreign.is_none());
         if let Some(channel) = channel.filter(|_| self.channel_login != login) {
-            if control::logs_in_with(conn, password, self.server_ca.as_deref()).await? {
+            if control::logs_in_with(conn, password, Link { ca, is_compressed }).await? {
                 self.channel_login = login
             } else {
                 // This makes the supervisor reconfigure the replication channel, which keeps the relay log.

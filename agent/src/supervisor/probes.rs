@@ -172,6 +172,7 @@ mod tests {
             cluster_id: "c".to_owned(),
             desired: Desired {
                 clone_base: Default::default(),
+                forced_epoch: Default::default(),
                 alias: "zone1-100".parse().unwrap(),
                 replica_set: "main".parse().unwrap(),
                 generation: Generation(epoch),

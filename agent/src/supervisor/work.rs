@@ -9,7 +9,7 @@ use std::{
 
 use vt_agent_core::Work;
 use vt_proto::{
-    desired::SchemaTask,
+    desired::{Desired, SchemaTask},
     epoch::{Epoch, Incarnation},
     ids::TabletAlias,
 };
@@ -26,6 +26,7 @@ use crate::{
 };
 use vt_sql::splice::quoted_name;
 
+mod lost_ids;
 mod metadata_change;
 #[cfg(test)]
 mod tests;
@@ -50,13 +51,21 @@ impl Host {
         &self,
         work: Work,
         alias: TabletAlias,
+        desired: Option<&Desired>,
     ) -> impl Future<Output = Result<(), String>> + Send + use<> {
         let socket = self.layout.socket();
         let (password, app) = (self.credentials.admin.clone(), self.credentials.app.clone());
+        let opening = desired.filter(|_| matches!(work, Work::TermRow { .. }));
+        let forced_move = opening.and_then(lost_ids::ForcedMove::before);
         async move {
-            carry_out(socket, (password, app), &work, &alias)
-                .await
-                .map_err(|error| error.to_string())
+            let doing = async {
+                if let Some(forced_move) = forced_move {
+                    let mut conn = AdminConn::connect(&socket, password.expose()).await?;
+                    forced_move.skip_ids(&mut conn).await?;
+                }
+                carry_out(socket, (password, app), &work, &alias).await
+            };
+            doing.await.map_err(|error| error.to_string())
         }
     }
 }

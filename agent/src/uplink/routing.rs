@@ -4,6 +4,7 @@
 //! fetched again.
 
 use std::{
+    collections::BTreeSet,
     convert::Infallible,
     fs, io,
     path::{Path, PathBuf},
@@ -12,9 +13,12 @@ use std::{
 };
 
 use prost::Message;
-use tokio::time::{Instant, sleep_until};
+use tokio::{
+    sync::watch,
+    time::{Instant, sleep_until},
+};
 use tokio_util::sync::CancellationToken;
-use tonic::Status;
+use tonic::{Status, Streaming, transport::Channel};
 use vt_proto::{
     cluster::Kinship,
     convert::{UpdateError, read_update},
@@ -22,6 +26,7 @@ use vt_proto::{
     topology::Endpoint,
     wire::{self, WatchRoutingRequest, routing_client::RoutingClient},
 };
+use vt_router::topology::UsedSets;
 
 use super::{
     Connections,
@@ -42,6 +47,8 @@ const SAVE_PERIOD_HEALTH: Duration = Duration::from_secs(30);
 const SETTLED: Duration = Duration::from_secs(1);
 /// The ping interval. A dead coordinator must be noticed before a failover ends, or the router misses the new primary.
 const KEEPALIVE: Duration = Duration::from_millis(450);
+/// The same in a large cluster, while the router has served nobody.
+const KEEPALIVE_UNUSED: Duration = Duration::from_secs(10);
 /// Largest message on the wire: a snapshot of all routes, or a schema change for each of many shards.
 pub(super) const MESSAGE_LENGTH_MAX: usize = 256 << 20;
 
@@ -59,6 +66,8 @@ pub struct RoutingWatch<P> {
     /// The router's name, for the coordinator's log.
     pub router: String,
     pub publish: P,
+    pub used: Arc<UsedSets>,
+    pub own_set: Option<String>,
 }
 
 impl<P: Publish> RoutingWatch<P> {
@@ -84,6 +93,7 @@ impl<P: Publish> RoutingWatch<P> {
                 () = cancel.cancelled() => break,
                 over = stream => over,
             };
+            self.used.note_current(None);
             self.shared
                 .connected
                 .send_if_modified(|is| std::mem::replace(is, false));
@@ -101,47 +111,97 @@ impl<P: Publish> RoutingWatch<P> {
         search: &mut LeaderSearch,
         saver: &mut Saver,
     ) -> Result<Infallible, Status> {
-        let channel = dial(member, self.shared.tls.as_ref(), KEEPALIVE).await?;
+        let (mut wanted, mut keepalive, mut selection) = (self.used.wanted(), KEEPALIVE, None);
+        let mut channel = dial(member, self.shared.tls.as_ref(), keepalive).await?;
+        loop {
+            let inbox = self.subscribe(channel.clone(), selection.as_ref()).await?;
+            self.follow(inbox, (selection, &mut wanted), (member, search), saver)
+                .await?;
+            let sets = wanted.borrow_and_update().clone();
+            let needed = if sets.is_empty() {
+                KEEPALIVE_UNUSED
+            } else {
+                KEEPALIVE
+            };
+            if std::mem::replace(&mut keepalive, needed) != needed {
+                channel = dial(member, self.shared.tls.as_ref(), needed).await?;
+            }
+            selection = Some(sets);
+        }
+    }
+
+    async fn subscribe(
+        &mut self,
+        channel: Channel,
+        selection: Option<&BTreeSet<String>>,
+    ) -> Result<Streaming<wire::RoutingUpdate>, Status> {
         let mut client = RoutingClient::new(channel).max_decoding_message_size(MESSAGE_LENGTH_MAX);
         let opening = client.watch(WatchRoutingRequest {
             cluster_id: self.shared.cluster_id.borrow().clone(),
             router: self.router.clone(),
             after: self.known.as_ref().map(|known| known.version.into()),
             relay: false,
+            can_select: true,
+            selection: selection.map(|it| wire::ReplicaSetSelection {
+                replica_sets: it.iter().chain(&self.own_set).cloned().collect(),
+            }),
         });
-        let mut inbox = open("the stream of routing updates", opening).await?;
+        open("the stream of routing updates", opening).await
+    }
+
+    /// Returns when the subscription needs a new selection.
+    async fn follow(
+        &mut self,
+        mut inbox: Streaming<wire::RoutingUpdate>,
+        (selection, wanted): (
+            Option<BTreeSet<String>>,
+            &mut watch::Receiver<BTreeSet<String>>,
+        ),
+        (member, search): (&Endpoint, &mut LeaderSearch),
+        saver: &mut Saver,
+    ) -> Result<(), Status> {
         let settled = sleep_until(Instant::now() + SETTLED);
         tokio::pin!(settled);
-        let mut is_settled = false;
-        loop {
+        let (mut is_settled, mut is_large) = (false, false);
+        while selection.is_some() || !is_large {
             let due = saver.due.unwrap_or_else(|| Instant::now() + SAVE_PERIOD);
-            let heard = tokio::select! {
+            let has_news = tokio::select! {
                 message = inbox.message() => {
                     let ended = || Status::unavailable("the coordinator ended the stream of routing updates");
-                    self.take(message?.ok_or_else(ended)?, saver)?;
-                    true
-                }
-                () = &mut settled, if !is_settled => {
-                    // The coordinator has nothing newer. Workflows and the users' accounts do not trust a saved
-                    // snapshot before that, and would otherwise wait for the next change.
-                    if let Some(known) = &self.known {
-                        self.publish.publish(known.clone());
+                    let message = message?.ok_or_else(ended)?;
+                    is_large = message.is_large;
+                    let has_news = message.update.is_some() || !is_large;
+                    if has_news {
+                        self.take(message, saver)?;
                     }
-                    true
+                    has_news
                 }
+                () = &mut settled, if !is_settled => false,
+                Ok(()) = wanted.changed(), if is_settled && selection.is_some() => break,
                 () = sleep_until(due) => {
                     saver.save().await;
-                    false
+                    continue;
                 }
             };
-            if heard && !is_settled {
-                is_settled = true;
-                search.succeeded(member);
-                self.shared
-                    .connected
-                    .send_if_modified(|is| !std::mem::replace(is, true));
+            if std::mem::replace(&mut is_settled, true) {
+                continue;
             }
+            self.used.note_current(selection.clone());
+            // Workflows and the users' accounts do not trust a saved snapshot before a coordinator has answered.
+            // Statements that are held ask for their replica set when they are woken.
+            if let Some(known) = self
+                .known
+                .as_ref()
+                .filter(|_| !has_news || selection.is_some())
+            {
+                self.publish.publish(known.clone());
+            }
+            search.succeeded(member);
+            self.shared
+                .connected
+                .send_if_modified(|is| !std::mem::replace(is, true));
         }
+        Ok(())
     }
 
     fn take(&mut self, message: wire::RoutingUpdate, saver: &mut Saver) -> Result<(), Status> {

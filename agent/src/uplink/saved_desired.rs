@@ -147,6 +147,7 @@ mod tests {
     fn order() -> Desired {
         Desired {
             clone_base: Default::default(),
+            forced_epoch: Default::default(),
             alias: "zone1-100".parse().unwrap(),
             replica_set: "main".parse().unwrap(),
             generation: Generation(20),

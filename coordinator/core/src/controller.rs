@@ -19,6 +19,7 @@ use vt_proto::{
 };
 
 mod duties;
+mod mirror;
 mod pace;
 mod proposals;
 mod rounds;
@@ -53,6 +54,7 @@ use crate::{
     timing::PROPOSAL_PATIENCE_MS,
 };
 use duties::Occasion;
+pub use mirror::Mirror;
 use pace::Paces;
 pub use pace::QUIET_FROM_TABLETS;
 use proposals::Proposals;

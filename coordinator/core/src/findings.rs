@@ -17,6 +17,7 @@ use crate::{
     backup::StoreScan,
     consensus::member::{MemberStatus, NodeStatus, Part},
     log::command::RecordKey,
+    workflow::Situation,
 };
 
 mod cells;
@@ -201,6 +202,28 @@ pub fn findings(
 /// Reports failed workflows without their errors, which may quote a row. Only `vtctl workflow show` shows those.
 fn workflows(sight: ClusterView<'_>, all: &mut Vec<Finding>) {
     let workflows = sight.core.state().workflows.values().map(|it| &it.value);
+    for workflow in workflows.clone().filter(|it| it.is_finished()) {
+        let (state, health) = (sight.core.state(), sight.core.health());
+        let situation = Situation {
+            state,
+            health,
+            now: sight.status.now,
+            workflow,
+        };
+        if situation.has_lost_switch() {
+            all.push(Finding {
+                severity: Severity::Severe,
+                id: FindingId::SwitchUnverified,
+                subject: RecordKey::Workflow(workflow.id),
+                set: None,
+                sentence: format!(
+                    "a forced move has lost the switch of workflow {}; keyspace {} may lack rows or a schema change",
+                    workflow.name(), workflow.keyspace
+                ),
+                next_step: "Repair it from the old region's tablets or from a backup, before `vtctl region rejoin`".to_owned(),
+            });
+        }
+    }
     for workflow in workflows.filter(|it| it.error.is_some() && !it.is_finished()) {
         let (subject, name) = (RecordKey::Workflow(workflow.id), workflow.name());
         let mut about = About {

@@ -3,7 +3,10 @@
 //! It is kept in memory only, and dropped when leadership is lost. It provides facts and ages; `failover/evidence.rs`
 //! concludes whether a primary is dead.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 use vt_proto::{
     gtid::GtidSet,
@@ -13,7 +16,7 @@ use vt_proto::{
     wire::ServerLoad,
 };
 
-use crate::event::Now;
+use crate::{event::Now, log::state::follow_map};
 
 /// A tablet counts as responding while its report is this recent. Agents report every 200 ms: five may be missed.
 pub const ANSWER_AGE_MS: u64 = 1_000;
@@ -95,11 +98,13 @@ pub struct Service {
     pub down: bool,
     pub lag_ms: Option<u64>,
     pub load: ServerLoad,
+    pub has_differing_rows: bool,
 }
 
 impl Service {
-    fn in_steps(&self) -> (bool, bool, Option<usize>, ServerLoad) {
-        (self.replicates, self.down, lag_step(self.lag_ms), self.load)
+    fn in_steps(&self) -> ([bool; 3], Option<usize>, ServerLoad) {
+        let flags = [self.replicates, self.down, self.has_differing_rows];
+        (flags, lag_step(self.lag_ms), self.load)
     }
 }
 
@@ -111,7 +116,8 @@ pub fn lag_step(lag_ms: Option<u64>) -> Option<usize> {
 /// The reports that this member has received since it became the leader.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Health {
-    tablets: BTreeMap<TabletAlias, TabletHealth>,
+    /// Shared with a [`crate::Mirror`] until they change.
+    tablets: BTreeMap<TabletAlias, Arc<TabletHealth>>,
     /// The start of silence for tablets that never reported: when leadership began, plus this coordinator's own pauses.
     baseline_ms: u64,
     last_tick_ms: u64,
@@ -132,6 +138,13 @@ impl Health {
             last_tick_ms: now.monotonic_ms,
             ..Self::default()
         };
+    }
+
+    /// Makes this a copy that answers all questions alike, but cannot be ticked.
+    pub(crate) fn follow(&mut self, source: &Self) {
+        follow_map(&mut self.tablets, &source.tablets, Arc::ptr_eq);
+        self.silent.clone_from(&source.silent);
+        (self.baseline_ms, self.crowding_ms) = (source.baseline_ms, source.crowding_ms);
     }
 
     /// Excludes a pause of this coordinator from all tablets' silence. It runs at every event, because events queued
@@ -156,7 +169,7 @@ impl Health {
             later(&mut it.0);
             it
         }));
-        for tablet in self.tablets.values_mut() {
+        for tablet in self.tablets.values_mut().map(Arc::make_mut) {
             later(&mut tablet.silent_since_ms);
             for since_ms in [
                 &mut tablet.not_answering_since_ms,
@@ -178,7 +191,10 @@ impl Health {
     pub fn expect_report(&mut self, alias: &TabletAlias, now: Now) {
         let now_ms = now.monotonic_ms;
         let tablet = self.tablets.get_mut(alias);
-        let Some(tablet) = tablet.filter(|it| it.aging_from_ms > now_ms) else {
+        let Some(tablet) = tablet
+            .filter(|it| it.aging_from_ms > now_ms)
+            .map(Arc::make_mut)
+        else {
             return;
         };
         self.recent.remove(&(tablet.silent_since_ms, alias.clone()));
@@ -209,7 +225,7 @@ impl Health {
     /// Records a report, unless it is older than the stored one.
     pub fn report(&mut self, now: Now, report: Report) -> Heard {
         let alias = report.tablet.alias.clone();
-        let before = self.tablets.get(&alias);
+        let before = self.get(&alias);
         if let Some(before) = before
             && is_late(before, &report, now)
         {
@@ -280,7 +296,7 @@ impl Health {
         self.recent.remove(&key);
         key.0 = tablet.silent_since_ms;
         self.recent.insert(key);
-        self.tablets.insert(alias, tablet);
+        self.tablets.insert(alias, Arc::new(tablet));
         match old {
             Some(old) if spoke && old.in_steps() == new.in_steps() && !changes_abilities => {
                 Heard::AsBefore
@@ -293,13 +309,13 @@ impl Health {
     pub fn stream_ended(&mut self, alias: &TabletAlias, now: Now) {
         self.expect_report(alias, now);
         if let Some(tablet) = self.tablets.get_mut(alias) {
-            tablet.stream_ended = true;
+            Arc::make_mut(tablet).stream_ended = true;
         }
     }
 
     /// The tablet's health from its latest report, however old.
     pub fn get(&self, alias: &TabletAlias) -> Option<&TabletHealth> {
-        self.tablets.get(alias)
+        self.tablets.get(alias).map(Arc::as_ref)
     }
 
     /// How many tablets have reported to this leader.
@@ -309,7 +325,7 @@ impl Health {
 
     /// All tablets that have reported to this leader, ordered by alias.
     pub fn tablets(&self) -> impl Iterator<Item = (&TabletAlias, &TabletHealth)> {
-        self.tablets.iter()
+        self.tablets.iter().map(|(alias, it)| (alias, &**it))
     }
 
     /// How old the last report is, not counting a pause that it has announced: a change would have been reported.
@@ -427,6 +443,7 @@ fn service(report: &Report) -> Service {
     let running = report.mysqld == MysqldState::Running;
     let replication = report.replication.as_ref();
     Service {
+        has_differing_rows: !report.differing_tables.is_empty(),
         // A replica with a bad disk will soon serve stale data.
         replicates: running
             && !report.has_bad_disk()

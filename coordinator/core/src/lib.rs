@@ -30,7 +30,7 @@ pub mod schema;
 mod timing;
 pub mod workflow;
 
-pub use controller::{Core, QUIET_FROM_TABLETS};
+pub use controller::{Core, Mirror, QUIET_FROM_TABLETS};
 pub use timing::{DISK_STALL_MS, PROPOSAL_PATIENCE_MS, TICK_MS};
 
 #[cfg(test)]

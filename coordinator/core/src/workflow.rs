@@ -7,6 +7,7 @@ mod handover;
 pub mod history;
 pub(crate) mod kinds;
 mod layouts;
+mod lost;
 mod records;
 mod renames;
 mod routes;

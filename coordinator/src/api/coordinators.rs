@@ -12,7 +12,7 @@ use vt_coordinator_core::{
         state::State,
     },
 };
-use vt_proto::wire;
+use vt_proto::{topology::Standing, wire};
 
 use super::{
     error,
@@ -60,6 +60,7 @@ fn part(part: Part) -> &'static str {
         Part::Joining => "joining",
         Part::Learner => "learner",
         Part::Voter => "voter",
+        Part::NonVoter => "non-voter",
         Part::Leaving => "leaving",
     }
 }
@@ -67,8 +68,14 @@ fn part(part: Part) -> &'static str {
 pub(super) async fn add(node: &Handle, request: wire::AddCoordinatorRequest) -> Answer {
     let address = request.address;
     let asked = address.clone();
-    let make =
-        move |core: &Core, id: &str, now: Now| coordinators::add(core.state(), &asked, id, now);
+    let standing = if request.is_non_voter {
+        Standing::NonVoter
+    } else {
+        Standing::Voter
+    };
+    let make = move |core: &Core, id: &str, now: Now| {
+        coordinators::add(core.state(), (&asked, standing), id, now)
+    };
     let written = write(node, request.request_id, CONFLICTS_MAX, make).await?;
     joined(node, written, address).await
 }

@@ -8,6 +8,7 @@ use tokio::{sync::oneshot, task::spawn_blocking};
 use tokio_stream::StreamExt as _;
 use tonic::{Request, Response, Status, Streaming};
 use vt_coordinator_core::Core;
+use vt_coordinator_core::consensus::member::Part;
 use vt_coordinator_core::log::codec;
 use vt_proto::{
     backup::{BACKUP_BYTES_MAX, Backup},
@@ -146,6 +147,13 @@ fn status(core: &Core, status: &NodeStatus) -> wire::CoordinatorStatusResponse {
     let role = match status.leader_id {
         Some(leader) if leader == status.id => "leader",
         _ if status.membership.votes(status.id) => "follower",
+        _ if status
+            .members
+            .iter()
+            .any(|it| it.id == status.id && it.part == Part::NonVoter) =>
+        {
+            "non-voter"
+        }
         _ if status.membership.holds(status.id) => "learner",
         _ => "outside",
     };

@@ -192,8 +192,8 @@ impl wire::on_call_server::OnCall for OnCall {
         let look = move |core: &Core, status: &NodeStatus| {
             this.status(ClusterView { core, status }, &about, is_viewer)
         };
-        self.node
-            .read(true, look)
+        self.monitor
+            .read_aside(&self.node, true, look)
             .await
             .map_err(error::of_read)?
             .map(Response::new)

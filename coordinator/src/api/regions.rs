@@ -11,18 +11,15 @@ use tonic::{Response, Status};
 use vt_coordinator_core::{
     Core,
     backup::torn_commits::{self, Log},
-    failover::forced,
     intent::{
         backups::LeaderView,
-        regions::{self, Saving},
+        regions::{self, Saving, Source},
     },
     log::refusal::Refusal,
 };
 use vt_proto::{
-    epoch::Epoch,
     gtid::GtidSet,
     ids::TabletAlias,
-    topology::Phase,
     wire::{self, KeptEnd, agent_request::What},
 };
 
@@ -123,51 +120,6 @@ pub(super) async fn preview(
     Ok(preview)
 }
 
-/// The primary whose binary logs are searched for a replica set's steps of atomic commits.
-#[derive(Clone)]
-struct Source {
-    set: String,
-    primary: TabletAlias,
-    /// The transactions that its last forced move kept.
-    kept: Option<GtidSet>,
-    has_stranded: bool,
-}
-
-fn sources(view: &LeaderView<'_>) -> Result<Vec<Source>, Refusal> {
-    let refuse = |reason| Err(Refusal::Invalid { reason });
-    let mut all = Vec::new();
-    for set in view.state.replica_sets.values().map(|it| &it.value) {
-        let (name, has_stranded) = (&set.name, !set.stranded.is_empty());
-        let kept = forced::kept(set).cloned();
-        let primary = set.primary.as_ref().filter(|_| set.phase == Phase::Stable);
-        match primary.filter(|it| view.health.answer(it, view.now).is_some()) {
-            Some(_) if has_stranded && kept.is_none() => {
-                return refuse(format!(
-                    "{name} has changed its primary too often since the forced move to know what that kept"
-                ));
-            }
-            Some(primary) => all.push(Source {
-                set: name.to_string(),
-                primary: primary.clone(),
-                kept,
-                has_stranded,
-            }),
-            // It has not moved, so it has lost nothing.
-            None if set.forced_epoch == Epoch::ZERO => {}
-            None => {
-                return refuse(format!(
-                    "{name} has no running primary: try again once it has one"
-                ));
-            }
-        }
-    }
-    if all.iter().all(|it| !it.has_stranded) {
-        let reason = "no forced move has left tablets behind; torn commits are listed only until those have rejoined";
-        return refuse(reason.to_owned());
-    }
-    Ok(all)
-}
-
 /// Returns once the last commit that the move may have torn is in the binary logs.
 async fn kept_ends(streams: &Streams, sources: &[Source]) -> Result<Vec<Option<KeptEnd>>, Status> {
     let ends = stream::iter(sources.to_vec()).map(|it| async move {
@@ -187,7 +139,7 @@ async fn kept_ends(streams: &Streams, sources: &[Source]) -> Result<Vec<Option<K
 }
 
 pub(super) async fn torn(node: &Handle, streams: &Streams) -> Result<wire::TornCommits, Status> {
-    let sources = look(node, sources).await?;
+    let sources = look(node, regions::sources).await?;
     let ends = kept_ends(streams, &sources).await?;
     let (from_us, until_us) = torn_commits::window(ends.iter().flatten()).unwrap_or_default();
     let (mut logs, mut count) = (BTreeMap::new(), 0);
@@ -231,11 +183,21 @@ pub(super) async fn torn(node: &Handle, streams: &Streams) -> Result<wire::TornC
             },
         );
     }
-    let found = tokio::task::spawn_blocking(move || torn_commits::torn(&logs)).await;
-    let mut commits = found.map_err(|it| Status::internal(it.to_string()))?;
+    let found = tokio::task::spawn_blocking(move || {
+        (
+            torn_commits::torn(&logs),
+            torn_commits::undecided(&logs).cloned(),
+        )
+    });
+    let (mut commits, undecided) = found.await.map_err(|it| Status::internal(it.to_string()))?;
     let left_out = commits.len().saturating_sub(TORN_MAX) as u64;
     commits.truncate(TORN_MAX);
-    Ok(wire::TornCommits { commits, left_out })
+    let undecided_on = undecided.unwrap_or_default();
+    Ok(wire::TornCommits {
+        commits,
+        left_out,
+        undecided_on,
+    })
 }
 
 async fn save(streams: &Streams, alias: &TabletAlias, saving: &Saving) -> Result<GtidSet, Status> {

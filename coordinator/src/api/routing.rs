@@ -3,6 +3,7 @@
 
 use std::{sync::Arc, time::Duration};
 
+use futures_util::FutureExt as _;
 use tokio::{
     sync::watch,
     time::{Instant, sleep_until},
@@ -19,7 +20,7 @@ use super::{
     outgoing::{Messages, Outgoing, outgoing},
     require_cluster, require_leader,
 };
-use crate::routing_feed::{FeedMessage, RoutingFeed};
+use crate::routing_feed::{FeedMessage, RoutingFeed, Selection};
 
 /// The minimum pause between two messages to one router, so that a burst of changes is sent together.
 const SPACING: Duration = Duration::from_millis(5);
@@ -47,7 +48,10 @@ impl Routing for AgentServices {
         }
         debug!(router = %request.router, relay = request.relay, "a router subscribed to routing updates");
         let (outgoing, messages) = outgoing();
+        let selected = request.selection.zip(feed.current());
         let reader = RoutingSubscriber {
+            selection: selected.map(|(it, now)| feed.selections.select(&now, it.replica_sets)),
+            awaits_greeting: request.can_select && feed.selections.is_large(),
             feed,
             at: after,
             outgoing: outgoing.clone(),
@@ -82,6 +86,9 @@ struct RoutingSubscriber {
     feed: Arc<RoutingFeed>,
     at: Option<RoutingVersion>,
     outgoing: Outgoing<RoutingUpdate>,
+    selection: Option<Selection>,
+    /// It is to get a message even if there is no update.
+    awaits_greeting: bool,
 }
 
 impl RoutingSubscriber {
@@ -90,22 +97,35 @@ impl RoutingSubscriber {
         let mut versions = self.feed.versions();
         loop {
             versions.mark_unchanged();
-            while self.feed.next(self.at).is_some() {
+            while self.awaits_greeting || self.feed.next(self.at).is_some() {
                 let Ok(permit) = self.outgoing.reserve().await else {
                     return Status::cancelled("the router has disconnected");
                 };
                 // The update is looked up only now, because newer ones may have come while the router was slow.
+                let (mut message, mut is_newest) = (RoutingUpdate::default(), true);
                 if let Some(FeedMessage { to, update }) = self.feed.next(self.at) {
-                    self.at = Some(to);
-                    permit.send(Box::new(Ok(update)));
+                    (self.at, message) = (Some(to), update);
+                    is_newest = *versions.borrow() <= Some(to);
                 }
+                message.is_large = self.feed.selections.is_large();
+                self.awaits_greeting = false;
+                permit.send(Box::new(Ok(message)));
                 sleep_until(Instant::now() + SPACING).await;
+                if self.selection.is_some() && is_newest {
+                    break;
+                }
             }
+            let news = async {
+                match &mut self.selection {
+                    Some(selection) => selection.due().map(Ok).await,
+                    None => versions.changed().await,
+                }
+            };
             tokio::select! {
-                changed = versions.changed() => if changed.is_err() {
+                changed = news => if changed.is_err() {
                     return error::stopping();
                 },
-                // The router has already received every update that this member has.
+                // The router has already received every update that this member has for it.
                 _ = lost.wait_for(|lost| *lost) => {
                     return error::retry("this coordinator has lost contact with the leader: ask another coordinator".to_owned());
                 }
@@ -147,6 +167,8 @@ mod tests {
             feed: feed.clone(),
             at,
             outgoing: outgoing.clone(),
+            selection: None,
+            awaits_greeting: false,
         };
         let task = tokio::spawn(reader(None).run(is_lost.clone()));
         let message = incoming.recv().await.unwrap().unwrap();

@@ -1,5 +1,5 @@
-//! Asks a router to check each sharded keyspace for duplicate ids and unreachable rows, and passes the results to the
-//! monitor.
+//! Asks a router to check each sharded keyspace for duplicate ids, unreachable rows and shards that differ, and passes
+//! the results to the monitor.
 
 use std::{sync::Arc, time::Duration};
 
@@ -10,6 +10,7 @@ use tokio::{
 use vt_coordinator_core::{Core, intent};
 use vt_proto::{
     ids::KeyspaceName,
+    topology::Phase,
     wire::{DefinitionCheck, agent_request::What},
 };
 
@@ -63,6 +64,13 @@ fn checks(core: &Core, status: &NodeStatus) -> Vec<(KeyspaceName, DefinitionChec
         .collect()
 }
 
+/// Changes when a replica set has a primary again after a forced move, which may have lost a schema change there.
+fn forced_moves(core: &Core, _: &NodeStatus) -> u64 {
+    let sets = core.state().replica_sets.values().map(|it| &it.value);
+    let moved = sets.filter(|it| it.phase == Phase::Stable);
+    moved.map(|it| it.forced_epoch.0).sum()
+}
+
 impl TableAudit {
     pub fn new(node: Handle, routers: Arc<Routers>, monitor: Arc<Monitor>) -> Arc<Self> {
         Arc::new(Self {
@@ -75,18 +83,29 @@ impl TableAudit {
 
     /// Runs the audit periodically while this member is the leader.
     pub async fn keep(self: Arc<Self>) {
-        let mut last: Option<Instant> = None;
+        let (mut last, mut last_moves): (Option<Instant>, _) = (None, None);
         loop {
             sleep(STEP).await;
+            let moves = self.node.read(false, forced_moves).await.ok();
             if !self.node.status().borrow().is_leader {
                 last = None;
                 self.monitor.table_problems().clear();
-            } else if last.is_none_or(|it| it.elapsed() >= INTERVAL) {
-                last = Some(Instant::now());
+            } else if last.is_none_or(|it| it.elapsed() >= INTERVAL) || moves != last_moves {
+                (last, last_moves) = (Some(Instant::now()), moves);
                 let _turn = self.turn.lock().await;
-                self.run().await;
+                self.run(|_| true).await;
+            } else {
+                let _turn = self.turn.lock().await;
+                self.run(|it| self.has_differing_shards(it)).await;
             }
         }
+    }
+
+    /// Such a finding ends with the schema change that causes it, so it must not stay for an hour.
+    fn has_differing_shards(&self, keyspace: &KeyspaceName) -> bool {
+        let problems = self.monitor.table_problems();
+        let mut own = problems.get(keyspace).into_iter().flatten();
+        own.any(|it| it.differs_between_shards)
     }
 
     /// Starts an audit unless one is running, and waits a little for its end.
@@ -94,15 +113,16 @@ impl TableAudit {
         if let Ok(turn) = Arc::clone(&self.turn).try_lock_owned() {
             let this = Arc::clone(self);
             tokio::spawn(async move {
-                this.run().await;
+                this.run(|_| true).await;
                 drop(turn);
             });
         }
         drop(timeout(WAIT_TIME_MAX, self.turn.lock()).await);
     }
 
-    async fn run(&self) {
-        let checks = self.node.read(false, checks).await.unwrap_or_default();
+    async fn run(&self, is_due: impl Fn(&KeyspaceName) -> bool) {
+        let mut checks = self.node.read(false, checks).await.unwrap_or_default();
+        checks.retain(|it| is_due(&it.0));
         if checks.is_empty() {
             return;
         }

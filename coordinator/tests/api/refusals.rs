@@ -81,6 +81,7 @@ fn late(commerce: u64, address: &str) -> Vec<(Ask, Code)> {
         request_id: "switchover".to_owned(),
     };
     let add = AddCoordinatorRequest {
+        is_non_voter: false,
         address: address.to_owned(),
         request_id: "add".to_owned(),
     };
@@ -106,6 +107,7 @@ async fn turn(group: &Group, admin: &mut Admin, moved: u64) -> Admin {
         ask.send(admin).await.unwrap();
     }
     let add = AddCoordinatorRequest {
+        is_non_voter: false,
         address: "127.0.0.1:1".to_owned(),
         request_id: String::new(),
     };

@@ -156,6 +156,7 @@ impl Members {
     async fn add(&mut self) -> u64 {
         let grpc = self.address();
         let request = wire::AddCoordinatorRequest {
+            is_non_voter: false,
             address: grpc.to_string(),
             request_id: format!("add-{grpc}"),
         };

@@ -438,6 +438,7 @@ impl Coordinator {
     fn of(revision: u64, coordinator: wire::Coordinator) -> Self {
         let standing = match coordinator.standing() {
             wire::Standing::Voter => "voter",
+            wire::Standing::NonVoter => "non-voter",
             wire::Standing::Leaving => "leaving",
             wire::Standing::Unspecified => "unknown",
         };

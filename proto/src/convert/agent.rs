@@ -35,7 +35,7 @@ messages! {
     LostTransactions { epoch, gtids, transactions, bytes, cut_at, directory, readable }
     Desired {
         alias, replica_set, generation, epoch, replicas with accounts, goal, follow,
-        tasks with understood, clone_base, workflows,
+        tasks with understood, clone_base, workflows, forced_epoch,
     }
 }
 

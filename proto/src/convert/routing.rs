@@ -80,7 +80,7 @@ messages! {
         name, epoch, state, primary, replicas, candidate, knows_users, has_keyspace_accounts,
         atomic_commits, lineage, busy,
     }
-    ReplicaRoute { alias, kind, mysql, healthy, lag_ms }
+    ReplicaRoute { alias, kind, mysql, healthy, lag_ms, has_differing_rows }
 }
 
 enumeration!(ServingState { Serving, Moving, Slowed } else MISSING);
@@ -270,6 +270,7 @@ mod tests {
 
     fn snapshot() -> RoutingSnapshot {
         let replica = |alias: &str, kind, lag_ms: Option<u64>| ReplicaRoute {
+            has_differing_rows: lag_ms.is_none(),
             alias: alias.parse().unwrap(),
             kind,
             mysql: mysql(3307),

@@ -41,7 +41,7 @@ messages! {
 }
 
 enumeration!(TabletKind { Replica, Rdonly } else "it is missing or not known");
-enumeration!(Standing { Voter, Leaving } else "it is missing or not known");
+enumeration!(Standing { Voter, Leaving, NonVoter } else "it is missing or not known");
 unchanged!(Raising);
 nested!(Durability, wire::Durability);
 nested!(Phase, wire::Phase);

@@ -71,6 +71,7 @@ mod tests {
             state: ServingState::Serving,
             primary: Some(("a-1".parse().unwrap(), server(1))),
             replicas: vec![ReplicaRoute {
+                has_differing_rows: false,
                 alias: "a-2".parse().unwrap(),
                 kind,
                 mysql: server(2),

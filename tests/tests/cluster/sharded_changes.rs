@@ -24,6 +24,7 @@ const VSCHEMA: &str = r#"{"sharded": true,
     "vindexes": {"hash": {"type": "hash"},
         "by_name": {"type": "lookup_unique", "owner": "member", "params": {"table": "names", "from": "name", "to": "place"}}},
     "tables": {
+        "lands": {"type": "reference"},
         "visit": {"column_vindexes": [{"column": "tenant", "name": "hash"}]},
         "healthy": {"column_vindexes": [{"column": "tenant", "name": "hash"}]},
         "misplaced": {"column_vindexes": [{"column": "tenant", "name": "hash"}]},
@@ -92,6 +93,7 @@ async fn old_tables_are_findings(cluster: &LocalCluster, router: &Login) -> anyh
         "ALTER TABLE triggered ADD UNIQUE KEY short_name (name(3))",
         "USE `old_tables:c0-`",
         "INSERT INTO visit (tenant) VALUES (4)",
+        "ALTER TABLE member MODIFY name VARCHAR(33)",
     ] {
         session.query_drop(sql).await.context(sql)?;
     }
@@ -102,6 +104,9 @@ async fn old_tables_are_findings(cluster: &LocalCluster, router: &Login) -> anyh
         "rows-hidden",
         "key-unenforced",
         "short_name",
+        "shards-differ",
+        "its indexes differ",
+        "its columns differ",
         "old_tables.misplaced",
         "old_tables.triggered",
         "old_tables.member",
@@ -109,7 +114,47 @@ async fn old_tables_are_findings(cluster: &LocalCluster, router: &Login) -> anyh
         ensure!(said.contains(words), "no {words} in {said}");
     }
     ensure!(!said.contains("healthy"), "{said}");
-    Ok(())
+    columns_keep_their_values_while_shards_differ(cluster, router).await
+}
+
+async fn columns_keep_their_values_while_shards_differ(
+    cluster: &LocalCluster,
+    router: &Login,
+) -> anyhow::Result<()> {
+    let mut session = router.connect(Some(OLD)).await?;
+    for sql in [
+        "ALTER VSCHEMA ON pairs ADD VINDEX hash (id)",
+        "ALTER VSCHEMA ON copies ADD VINDEX hash (id)",
+        "CREATE TABLE pairs (id INT PRIMARY KEY, a INT, b INT)",
+        "CREATE TABLE copies LIKE pairs",
+        "CREATE TABLE lands (id INT PRIMARY KEY)",
+        "INSERT INTO lands VALUES (1), (2)",
+        "INSERT INTO pairs VALUES (3, 1, 2), (4, 1, 2)",
+        "USE `old_tables:c0-`",
+        "SET vitrail_targeted_writes = 1",
+        "DELETE FROM lands WHERE id = 2",
+        "ALTER TABLE pairs MODIFY a INT AFTER b",
+        "USE `old_tables:40-80`",
+        "ALTER TABLE copies MODIFY a INT AFTER b",
+        "USE old_tables",
+        "INSERT INTO copies SELECT * FROM pairs",
+    ] {
+        session.query_drop(sql).await.context(sql)?;
+    }
+    for sql in [
+        "SELECT DISTINCT * FROM pairs ORDER BY id",
+        "SELECT * FROM pairs GROUP BY id ORDER BY id",
+        "SELECT * FROM pairs WHERE id = 3 UNION ALL SELECT * FROM pairs WHERE id = 4 ORDER BY id",
+        "SELECT id, a, b FROM copies ORDER BY id",
+    ] {
+        let rows: Vec<(u32, u32, u32)> = session.query(sql).await.context(sql)?;
+        ensure!(rows == [(3, 1, 2), (4, 1, 2)], "{sql}: {rows:?}");
+    }
+    until_doctor_says(cluster, "", "other rows in shard c0-").await?;
+    for sql in ["USE `old_tables:c0-`", "DROP TABLE lands"] {
+        session.query_drop(sql).await.context(sql)?;
+    }
+    until_doctor_says(cluster, "", "shard -40 has it").await
 }
 
 /// Sessions take sequence ids through all routers while the primary that holds the counter is killed.

@@ -93,6 +93,7 @@ pub const LAYERS: &[Layers] = &[
             &["records", "routes", "history", "view"],
             &["kinds"],
             &["renames", "handover", "layouts"],
+            &["lost"],
             &["situation"],
         ],
     },

@@ -378,7 +378,8 @@ fn connect(view: &View<'_>, order: &Order<'_>, server: &Server) -> Option<NextSt
         // The semi-sync setting only takes effect when the IO thread starts.
         ThreadState::On
             if server.replica_acknowledges != order.acker
-                && view.memory.io_runs_since(view.now_ms, SEMI_SYNC_SETTLED_MS) =>
+                && (view.memory.has_new_semi_sync
+                    || view.memory.io_runs_since(view.now_ms, SEMI_SYNC_SETTLED_MS)) =>
         {
             Some(view.attempt(Action::StopIoThread))
         }

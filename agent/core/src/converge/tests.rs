@@ -166,6 +166,7 @@ impl Host {
             memory: Memory::default(),
             desired: Desired {
                 clone_base: Default::default(),
+                forced_epoch: Default::default(),
                 alias: "zone1-100".parse().unwrap(),
                 replica_set: "main".parse().unwrap(),
                 generation: Generation(20),

@@ -20,6 +20,7 @@ fn task(id: u64, schema: &str) -> SchemaTask {
 fn desired(goal: Goal) -> Desired {
     Desired {
         clone_base: Default::default(),
+        forced_epoch: Default::default(),
         alias: "zone1-100".parse().unwrap(),
         replica_set: "main".parse().unwrap(),
         generation: Generation(1),

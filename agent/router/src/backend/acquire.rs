@@ -56,6 +56,10 @@ async fn find(
 ) -> Result<Lease, RouterError> {
     loop {
         let resolution = resolve(worker, state, request, retries.at_primary);
+        if let Some(set) = resolution.stale_set(worker) {
+            Box::pin(worker.topology.used().wait_until_current(set)).await;
+            continue;
+        }
         if state.lease.is_none() && state.is_pinned() {
             // The session's pinned connection was found to be unusable between two statements.
             survive_loss(state, resolution.replica_set(), request)?;
@@ -87,12 +91,6 @@ async fn find(
         let place = match resolution {
             Resolution::Ready(place) => place,
             Resolution::Refuse(error) => return Err(error),
-            Resolution::Wait { role, .. }
-                if (role, state.role()) == (Role::Replica, Role::Split) =>
-            {
-                retries.at_primary = true;
-                continue;
-            }
             Resolution::Wait {
                 replica_set, role, ..
             } => {

@@ -24,7 +24,11 @@ pub fn acquire(worker: &Worker, state: &mut State, request: &Request) -> Option<
     let Resolution::Ready(place) = resolve(worker, state, request, false) else {
         return None;
     };
-    if place.is_slowed || awaited(state, request, &place).is_some() {
+    let is_current = worker
+        .topology
+        .used()
+        .is_current(place.replica_set.as_str());
+    if place.is_slowed || !is_current || awaited(state, request, &place).is_some() {
         return None;
     }
     if let Some(lease) = &state.lease {

@@ -118,6 +118,11 @@ pub async fn wait(
     retries: &mut Retries,
     role: Role,
 ) -> Result<(), RouterError> {
+    // With `@split`, a read does not wait for a replica.
+    if (role, state.role()) == (Role::Replica, Role::Split) {
+        retries.at_primary = true;
+        return Ok(());
+    }
     state.forget_places();
     let stranger_at = retries.stranger_at.take();
     let place = retries.place(worker, replica_set, request)?;

@@ -44,10 +44,22 @@ impl Resolution {
     /// The replica set's name for an error message, or a placeholder if it is unknown.
     #[must_use]
     pub fn replica_set(&self) -> String {
+        self.set_name().unwrap_or("the keyspace").to_owned()
+    }
+
+    /// The replica set, if its route may be seconds old. A current one is then asked for.
+    #[inline]
+    pub fn stale_set(&self, worker: &Worker) -> Option<&str> {
+        self.set_name()
+            .filter(|it| !worker.topology.used().is_current(it))
+    }
+
+    #[inline]
+    fn set_name(&self) -> Option<&str> {
         match self {
-            Self::Ready(place) => place.replica_set.to_string(),
-            Self::Wait { replica_set, .. } => replica_set.clone(),
-            Self::Refuse(_) => "the keyspace".to_owned(),
+            Self::Ready(place) => Some(place.replica_set.as_str()),
+            Self::Wait { replica_set, .. } => Some(replica_set),
+            Self::Refuse(_) => None,
         }
     }
 }

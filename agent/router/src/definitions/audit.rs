@@ -12,6 +12,7 @@ use vt_sql::{
     value::hex,
 };
 use vt_vschema::{CompiledKeyspace, CompiledTable, TableVindex};
+use vt_wire::error_code::UNKNOWN_COLUMN;
 
 use super::Inspector;
 use super::proofs::SAMPLE_ROWS;
@@ -25,34 +26,43 @@ fn text(sql: &[u8]) -> String {
     String::from_utf8_lossy(sql).into_owned()
 }
 
+/// A missing table or column is no error: it may be dropped during the audit, or exist only in some shards.
+fn if_unchanged(found: Result<Option<String>, Failure>) -> Result<Option<String>, Failure> {
+    match if_table_exists(found) {
+        Err(Failure::Answer(error)) if error.code() == UNKNOWN_COLUMN => Ok(None),
+        found => found.map(Option::flatten),
+    }
+}
+
 impl Inspector<'_> {
     pub(super) async fn audit(
         &self,
         vschema: &CompiledKeyspace,
     ) -> Result<Vec<TableProblem>, Failure> {
-        let (present, mut problems) = (self.table_names().await?, Vec::new());
+        let mut problems = self.differing_tables(vschema).await?;
+        problems.truncate(PROBLEMS_MAX);
+        let present = self.table_names().await?;
         for (name, entry) in vschema
             .tables()
             .filter(|it| present.iter().any(|name| vschema.is_same_table(name, it.0)))
         {
             let facts = self.facts(name).await?;
-            // A missing table is no error, because it may be dropped during the audit.
-            let hidden = if_table_exists(self.hidden_rows(&facts, entry).await)?.flatten();
-            let doubled = if_table_exists(self.doubled_id(&facts, entry).await)?.flatten();
+            let hidden = if_unchanged(self.hidden_rows(&facts, entry).await)?;
+            let doubled = if_unchanged(self.doubled_id(&facts, entry).await)?;
             for (message, has_doubled_ids) in [(hidden, false), (doubled, true)] {
                 problems.extend(message.map(|message| TableProblem {
                     table: facts.name(),
                     message,
                     has_doubled_ids,
-                    is_unenforced_key: false,
+                    ..TableProblem::default()
                 }));
             }
             let unenforced = unenforceable_keys(&facts, &self.keys(name).await?, vschema);
             problems.extend(unenforced.into_iter().map(|message| TableProblem {
                 table: facts.name(),
                 message,
-                has_doubled_ids: false,
                 is_unenforced_key: true,
+                ..TableProblem::default()
             }));
             if problems.len() >= PROBLEMS_MAX {
                 break;

@@ -75,24 +75,23 @@ impl Inspector<'_> {
     }
 
     async fn are_copied(&self, facts: &TableFacts) -> Result<bool, Failure> {
+        let sums = self.row_checksums(&facts.name).await?;
+        Ok(sums.iter().all(|it| *it == sums[0]))
+    }
+
+    /// One for each shard.
+    pub(super) async fn row_checksums(&self, table: &[u8]) -> Result<Vec<Option<u64>>, Failure> {
         let mut sums = Vec::new();
         for shard in self.keyspace().shards {
-            let sql = [
-                b"CHECKSUM TABLE ",
-                &qualified(&shard.schema, &facts.name)[..],
-            ]
-            .concat();
+            let sql = [b"CHECKSUM TABLE ", &qualified(&shard.schema, table)[..]].concat();
             sums.push(
                 self.rows_at(shard, sql)
                     .await?
                     .first()
                     .and_then(|it| number(it.get(1))),
             );
-            if sums.last() != sums.first() {
-                return Ok(false);
-            }
         }
-        Ok(true)
+        Ok(sums)
     }
 
     /// Whether a lookup table is complete: exactly this table's values if it owns the lookup, else at least as many.

@@ -46,6 +46,13 @@ struct Merge<'a> {
     needs_whole_pages: bool,
 }
 
+/// The name in the definition of a table's column. None for an expression, whose name may contain that of a shard.
+fn column_name(definition: &[u8]) -> Option<&[u8]> {
+    let mut reader = PayloadReader::new(definition);
+    let [_, _, table, _, name] = [(); 5].map(|()| reader.lenenc_bytes().ok());
+    name.filter(|_| table.is_some_and(|it| !it.is_empty()))
+}
+
 /// What has become of a plan's rows. Unless they were sent, the query must be planned again.
 pub(super) enum Sent {
     Rows(Reply),
@@ -220,7 +227,13 @@ impl Merge<'_> {
     fn take_head(&mut self, mut head: Vec<Vec<u8>>) -> Result<(), RouterError> {
         if !self.head.is_empty() {
             let widths = |head: &[Vec<u8>]| head.iter().map(|it| width(it)).collect::<Vec<_>>();
+            let mut names = head
+                .iter()
+                .zip(&self.head)
+                .skip(1)
+                .map(|(one, other)| column_name(one).zip(column_name(other)));
             return if head[0] == self.head[0]
+                && names.all(|it| it.is_none_or(|(one, other)| one.eq_ignore_ascii_case(other)))
                 && (!self.is_binary || widths(&head) == widths(&self.head))
             {
                 Ok(())

@@ -196,6 +196,7 @@ pub fn snapshot(
         replica_set: "rs0".parse().unwrap(),
     };
     let replicas = replicas.iter().map(|mysql| ReplicaRoute {
+        has_differing_rows: false,
         alias: format!("zone1-{}", mysql.port).parse().unwrap(),
         kind: TabletKind::Replica,
         mysql: mysql.clone(),

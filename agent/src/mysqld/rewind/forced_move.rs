@@ -101,7 +101,8 @@ fn step_of(
         Some((id, XaStep::Prepare { decider })) => (id, Kind::Prepare, vec![decider]),
         Some((id, XaStep::Commit { decider })) => (id, Kind::Commit, vec![decider]),
         Some((id, XaStep::Decision { participants, .. })) => (id, Kind::Decision, participants),
-        Some((_, XaStep::Rollback)) | None => return Ok(None),
+        Some((id, XaStep::Rollback)) => (id, Kind::Rollback, Vec::new()),
+        None => return Ok(None),
     };
     let mut gtid = GtidSet::new();
     transaction.add_to(&mut gtid);

@@ -87,8 +87,13 @@ async fn acknowledging_pair() -> (TestTablet, TestTablet) {
         host: "127.0.0.1".to_owned(),
         port: source.settings.port,
     };
-    let configured =
-        control::configure(&mut theirs, &endpoint, (&replicas[0], password), None, true);
+    let configured = control::configure(
+        &mut theirs,
+        &endpoint,
+        (&replicas[0], password),
+        Default::default(),
+        true,
+    );
     configured.await.unwrap();
     semisync::set_replica(&mut theirs, true).await.unwrap();
     semisync::enable_source(&mut ours, 1).await.unwrap();

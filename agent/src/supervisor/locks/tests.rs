@@ -33,7 +33,13 @@ async fn replicate(source: &TestTablet, replica: &TestTablet) {
         host: "127.0.0.1".to_owned(),
         port: source.settings.port,
     };
-    let configured = control::configure(&mut theirs, &endpoint, (&users[0], password), None, true);
+    let configured = control::configure(
+        &mut theirs,
+        &endpoint,
+        (&users[0], password),
+        Default::default(),
+        true,
+    );
     configured.await.unwrap();
     theirs.carry_out(&["START REPLICA"]).await;
 }

@@ -60,8 +60,14 @@ impl Pair {
         let others = [USER.to_owned()];
         let settled = accounts::settle(source.admin().await, &mut beside, &others, password);
         settled.await.unwrap();
-        let configured =
-            control::configure(&mut theirs, &endpoint, (USER, password), None, true).await;
+        let configured = control::configure(
+            &mut theirs,
+            &endpoint,
+            (USER, password),
+            Default::default(),
+            true,
+        )
+        .await;
         configured.unwrap();
         semisync::enable_source(&mut ours, 1).await.unwrap();
         Self {
@@ -188,6 +194,7 @@ fn orders(server_uuid: &str) -> (Persisted, Desired) {
     }
     let desired = Desired {
         clone_base: Default::default(),
+        forced_epoch: Default::default(),
         alias: "z-1".parse().unwrap(),
         replica_set: "main".parse().unwrap(),
         generation,

@@ -92,7 +92,12 @@ impl Routing for FakeCoordinator {
         }
         for update in updates {
             let update = Some(update);
-            sender.try_send(Ok(wire::RoutingUpdate { update })).unwrap();
+            sender
+                .try_send(Ok(wire::RoutingUpdate {
+                    update,
+                    is_large: false,
+                }))
+                .unwrap();
         }
         Ok(Response::new(ReceiverStream::new(receiver)))
     }
@@ -140,6 +145,8 @@ async fn watch(
     tokio::spawn(server.serve_with_incoming_shutdown(incoming, stop.cancelled_owned()));
     let (taken, published) = mpsc::unbounded_channel();
     let watch = RoutingWatch {
+        used: Arc::default(),
+        own_set: None,
         shared: Connections {
             coordinators: vec![Endpoint {
                 host: "127.0.0.1".to_owned(),

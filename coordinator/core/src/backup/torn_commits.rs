@@ -1,9 +1,10 @@
 //! Finds the atomic commits of which a forced move has kept only a part. Each replica set stops at a point of its own, and
 //! unlike a restore (see `whole_commits`), a replica cannot go back.
 //!
-//! A branch that is prepared but not committed is not torn: its agent ends it as the decision says, or as its absence does.
+//! A branch that is prepared but not committed is ended by its agent. That rolls it back if it finds no decision, even if
+//! the decision was only deleted, after the old primary had committed the branch.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use vt_proto::{
     atomic_commit::DECISION_SECONDS_MAX,
@@ -49,6 +50,23 @@ pub fn window<'a>(ends: impl Iterator<Item = &'a KeptEnd> + Clone) -> Option<(u6
     ))
 }
 
+/// A replica set with a branch that was prepared before the move and has not ended, so that it may yet be torn.
+pub fn undecided(logs: &BTreeMap<String, Log>) -> Option<&String> {
+    let has_one = |log: &Log| {
+        let ends = log
+            .steps
+            .iter()
+            .filter(|it| matches!(it.kind(), Kind::Commit | Kind::Rollback));
+        let ended = BTreeSet::from_iter(ends.map(|it| &it.id));
+        log.steps.iter().any(|it| {
+            it.kind() == Kind::Prepare
+                && log.end.is_some_and(|end| it.time_us <= end.last_kept_us)
+                && !ended.contains(&it.id)
+        })
+    };
+    logs.iter().find(|it| has_one(it.1)).map(|it| it.0)
+}
+
 /// By the time of their commit. `logs` are by the names of their replica sets.
 pub fn torn(logs: &BTreeMap<String, Log>) -> Vec<TornCommit> {
     let mut commits = BTreeMap::<&str, Vec<(&String, &CommitStep)>>::new();
@@ -84,11 +102,12 @@ fn judge(
     let (kept, lost_on, time_us): (Vec<_>, Vec<_>, _) = match of_kind(Kind::Decision).next() {
         Some((decider, decision)) => {
             let is_lost = |set: &&String| {
-                set != decider
-                    && steps.iter().all(|it| it.0 != *set)
-                    && may_have_lost(set, decision.time_us)
+                let is_missing =
+                    steps.iter().all(|it| it.0 != *set) && may_have_lost(set, decision.time_us);
+                set != decider && (is_missing || on(set, Kind::Rollback).is_some())
             };
             let kept = of_kind(Kind::Decision).chain(of_kind(Kind::Prepare));
+            let kept = kept.filter(|it| on(it.0, Kind::Rollback).is_none());
             (
                 kept.collect(),
                 decision.replica_sets.iter().filter(is_lost).collect(),
@@ -135,10 +154,19 @@ mod tests {
     /// has the initials of the steps that its replica set has. All have binary logs from second 970 on, and have kept
     /// what came before second 1,000.
     fn verdict(second: u64, has: [&str; 3]) -> Option<(String, String)> {
+        let found = torn(&logs(second, has)).pop()?;
+        Some((
+            found.kept.iter().map(|it| &*it.replica_set).collect(),
+            found.lost_on.concat(),
+        ))
+    }
+
+    fn logs(second: u64, has: [&str; 3]) -> BTreeMap<String, Log> {
         let step = |letter| {
             let (kind, sets) = match letter {
                 'D' => (Kind::Decision, vec!["b", "c"]),
                 'P' => (Kind::Prepare, vec!["a"]),
+                'R' => (Kind::Rollback, vec![]),
                 _ => (Kind::Commit, vec!["a"]),
             };
             let replica_sets = sets.into_iter().map(str::to_owned).collect();
@@ -158,15 +186,20 @@ mod tests {
             begins_us: 970 * SECOND,
             steps: steps.chars().map(step).collect(),
         };
-        let logs = ["a", "b", "c"]
-            .map(str::to_owned)
-            .into_iter()
-            .zip(has.map(log));
-        let found = torn(&logs.collect()).pop()?;
-        Some((
-            found.kept.iter().map(|it| &*it.replica_set).collect(),
-            found.lost_on.concat(),
-        ))
+        let names = ["a", "b", "c"].map(str::to_owned);
+        names.into_iter().zip(has.map(log)).collect()
+    }
+
+    #[test]
+    fn only_a_branch_from_before_the_move_is_waited_for() {
+        for (second, has, expected) in [
+            (999, "P", true),
+            (999, "PR", false),
+            (999, "PC", false),
+            (1_201, "P", false),
+        ] {
+            assert_eq!(undecided(&logs(second, ["D", has, ""])).is_some(), expected);
+        }
     }
 
     #[test]
@@ -178,6 +211,9 @@ mod tests {
             (1_001, ["D", "PC", ""], Some(("ab", "c"))),
             (1_001, ["D", "", ""], Some(("a", "bc"))),
             (1_001, ["", "PC", "P"], Some(("b", "ac"))),
+            // The decision had been deleted when the agent looked for it.
+            (999, ["D", "PC", "PR"], Some(("ab", "c"))),
+            (999, ["", "PR", "PR"], None),
             // The other steps lie before the window, or were logged after it was read.
             (900, ["D", "", ""], None),
             (1_001, ["", "C", ""], None),

@@ -173,6 +173,10 @@ impl Core {
             Verdict::Wait => drop(self.blocked.remove(set)),
             Verdict::Blocked(why) => drop(self.blocked.insert(set.clone(), why)),
             Verdict::Commit {
+                trigger: Trigger::PrimaryDead,
+                ..
+            } if !self.rounds.admit_failover() => {}
+            Verdict::Commit {
                 record: new,
                 events,
                 trigger,

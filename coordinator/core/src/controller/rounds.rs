@@ -16,6 +16,8 @@ pub const ROUND_TICKS: usize = 20;
 pub const SLICE_MIN: usize = 32;
 /// Checking a replica set takes about 50 µs. Each of its reports has it checked too.
 pub const SLICE_MAX: usize = 48;
+/// The most failovers that begin in one tick, so that the log and the routers keep up when a large cell is lost.
+pub const FAILOVERS_PER_TICK_MAX: usize = 24;
 
 /// Tracks which replica sets the next tick checks.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -24,6 +26,8 @@ pub struct Rounds {
     /// Where the previous tick stopped in `watched`, the replica sets that need frequent checks.
     watched_up_to: Option<ReplicaSetName>,
     all_up_to: Option<ReplicaSetName>,
+    /// How many failovers have begun since the last tick.
+    failovers: usize,
 }
 
 impl Rounds {
@@ -34,6 +38,12 @@ impl Rounds {
         } else if !self.watched.contains(set) {
             self.watched.insert(set.clone());
         }
+    }
+
+    /// Counts a failover, unless it must wait for a later tick.
+    pub fn admit_failover(&mut self) -> bool {
+        self.failovers += 1;
+        self.failovers <= FAILOVERS_PER_TICK_MAX
     }
 
     /// The watched replica sets, for which the passing of time alone may trigger a decision.
@@ -55,6 +65,7 @@ impl Rounds {
                 .range::<ReplicaSetName, _>((from, Bound::Unbounded))
         };
         let mut turn = BTreeSet::new();
+        self.failovers = 0;
         let up_to = next(
             &mut turn,
             &self.watched_up_to,

@@ -25,9 +25,16 @@ pub fn table_findings(state: &State, problems: &TableProblems) -> Vec<Finding> {
             message,
             has_doubled_ids,
             is_unenforced_key,
+            differs_between_shards,
         } in problems
         {
-            let (id, sentence, next_step) = if *is_unenforced_key {
+            let (id, sentence, next_step) = if *differs_between_shards {
+                (
+                    FindingId::ShardsDiffer,
+                    format!("{keyspace}.{table} is not the same in all shards: {message}"),
+                    "Unless a schema change is still running, make the shards equal; `vtctl doctor --explain shards-differ` says how",
+                )
+            } else if *is_unenforced_key {
                 (
                     FindingId::KeyUnenforced,
                     format!("a key of {keyspace}.{table} is not enforced: {message}"),

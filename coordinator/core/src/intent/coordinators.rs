@@ -18,9 +18,14 @@ use crate::{
     },
 };
 
-/// Adds a coordinator at `address`. It votes once it has joined, with an empty data directory, and caught up.
-pub fn add(state: &State, address: &str, request_id: &str, now: Now) -> Result<Command, Refusal> {
-    let new = newcomer(state, address);
+/// Adds a coordinator at `address`. A voter votes once it has joined, with an empty data directory, and caught up.
+pub fn add(
+    state: &State,
+    (address, standing): (&str, Standing),
+    request_id: &str,
+    now: Now,
+) -> Result<Command, Refusal> {
+    let new = newcomer(state, address, standing);
     let key = RecordKey::Coordinator(new.id);
     let message = format!(
         "coordinator {} at {address} is being added to the group",
@@ -55,7 +60,7 @@ pub fn replace(
     {
         old.address = format!("replaced.invalid:{}", 1 + id % 65_535);
     }
-    let new = newcomer(state, address);
+    let new = newcomer(state, address, known(state, id)?.value.standing);
     let key = RecordKey::Coordinator(new.id);
     let message = format!(
         "coordinator {} at {address} is replacing coordinator {id}",
@@ -94,12 +99,12 @@ pub fn set_address(
     checked(state, command(request_id, vec![change], event))
 }
 
-fn newcomer(state: &State, address: &str) -> Coordinator {
+fn newcomer(state: &State, address: &str, standing: Standing) -> Coordinator {
     Coordinator {
         id: state.next_coordinator,
         address: address.to_owned(),
         directory_id: String::new(),
-        standing: Standing::Voter,
+        standing,
         formats: 0,
     }
 }
@@ -173,12 +178,12 @@ mod tests {
     #[test]
     fn coordinator_ids_are_not_reused() {
         let mut state = group(3);
-        let made = add(&state, "new:1", "a", NOW);
+        let made = add(&state, ("new:1", Standing::Voter), "a", NOW);
         assert_eq!(made.as_ref().unwrap().events[0].subject, "coordinator/4");
         done(&mut state, made).unwrap();
         let made = remove(&state, 4, "b", NOW);
         done(&mut state, made).unwrap();
-        let made = add(&state, "newer:1", "c", NOW);
+        let made = add(&state, ("newer:1", Standing::Voter), "c", NOW);
         done(&mut state, made).unwrap();
         assert_eq!(state.coordinators[&4].value.standing, Standing::Leaving);
         assert_eq!(state.coordinators[&5].value.address, "newer:1");
@@ -188,9 +193,9 @@ mod tests {
     #[test]
     fn an_invalid_coordinator_request_is_refused_with_the_reason() {
         let mut state = group(3);
-        let made = add(&state, "host-2:1", "a", NOW);
+        let made = add(&state, ("host-2:1", Standing::Voter), "a", NOW);
         refused(&mut state, made, "host-2:1 is that of coordinator 2");
-        let made = add(&state, "nowhere", "b", NOW);
+        let made = add(&state, ("nowhere", Standing::Voter), "b", NOW);
         refused(&mut state, made, "must be host:port");
         let made = remove(&state, 9, "c", NOW);
         refused(&mut state, made, "the coordinators are: 1, 2, 3");
@@ -211,7 +216,7 @@ mod tests {
     #[test]
     fn a_group_has_at_most_seven_coordinators() {
         let mut state = group(7);
-        let made = add(&state, "new:1", "a", NOW);
+        let made = add(&state, ("new:1", Standing::Voter), "a", NOW);
         refused(&mut state, made, "at most 7");
     }
 

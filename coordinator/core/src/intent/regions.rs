@@ -5,7 +5,7 @@ use vt_proto::{
     audit::EventKind,
     epoch::Epoch,
     gtid::GtidSet,
-    ids::TabletAlias,
+    ids::{ReplicaSetName, TabletAlias},
     topology::{CellPolicy, Phase, ReplicaSet, TabletKind},
     wire::{LossPreview, ReplicaSetLoss},
 };
@@ -18,6 +18,7 @@ use crate::{
         refusal::Refusal,
         state::State,
     },
+    workflow::Situation,
 };
 
 fn policies(state: &State) -> impl Iterator<Item = &CellPolicy> {
@@ -133,7 +134,35 @@ pub fn preview(view: &LeaderView<'_>, region: &str) -> Result<LossPreview, Refus
         .filter(|it| !it.is_finished())
         .map(|it| it.id)
         .collect();
+    preview.lost_switches = lost_switches(view, &preview.replica_sets);
     Ok(preview)
+}
+
+fn lost_switches(view: &LeaderView<'_>, moving: &[ReplicaSetLoss]) -> Vec<u64> {
+    let (state, health, now) = (view.state, view.health, view.now);
+    let heir = |set: &ReplicaSetName| {
+        let alias = match moving.iter().find(|it| it.replica_set == set.as_str()) {
+            Some(loss) => loss.standby.parse().ok()?,
+            None => state.replica_sets.get(set)?.value.primary.clone()?,
+        };
+        health.answer(&alias, now)
+    };
+    let workflows = state.workflows.values().map(|it| &it.value);
+    let old = |set: &ReplicaSetName| {
+        let writer = forced::writer(&state.replica_sets.get(set)?.value)?;
+        Some(&health.get(writer)?.report)
+    };
+    // A switch that the old primaries lack too was lost by an earlier move.
+    let lost = workflows.filter(|workflow| {
+        let situation = Situation {
+            state,
+            health,
+            now,
+            workflow,
+        };
+        situation.lacks_switch(heir) && !situation.lacks_switch(old)
+    });
+    lost.map(|it| it.id).collect()
 }
 
 /// A request that changes nothing succeeds, so that a script can repeat it.
@@ -198,6 +227,14 @@ pub fn move_to(
 fn check_switchover(view: &LeaderView<'_>, region: &str) -> Result<(), Refusal> {
     for set in view.state.replica_sets.values().map(|it| &it.value) {
         let mut standbys = standbys(view, set, region);
+        if let Some(alias) = standbys
+            .iter()
+            .find(|it| view.health.is_yet_to_come(it, view.now))
+        {
+            return refuse(format!(
+                "{alias} has yet to report to the newly elected leader: try again in a few seconds"
+            ));
+        }
         standbys.retain(|it| view.health.answer(it, view.now).is_some());
         if !standbys
             .iter()
@@ -233,6 +270,50 @@ pub fn rejoin(view: &LeaderView<'_>, region: &str, request_id: &str) -> Result<C
         message,
     );
     Ok(command(request_id, cells::changes(state, back), event))
+}
+
+/// The primary whose binary logs are searched for a replica set's steps of atomic commits.
+#[derive(Clone)]
+pub struct Source {
+    pub set: String,
+    pub primary: TabletAlias,
+    /// The transactions that its last forced move kept.
+    pub kept: Option<GtidSet>,
+    pub has_stranded: bool,
+}
+
+pub fn sources(view: &LeaderView<'_>) -> Result<Vec<Source>, Refusal> {
+    let mut all = Vec::new();
+    for set in view.state.replica_sets.values().map(|it| &it.value) {
+        let (name, has_stranded) = (&set.name, !set.stranded.is_empty());
+        let kept = forced::kept(set).cloned();
+        let primary = set.primary.as_ref().filter(|_| set.phase == Phase::Stable);
+        match primary.filter(|it| view.health.answer(it, view.now).is_some()) {
+            Some(_) if has_stranded && kept.is_none() => {
+                return refuse(format!(
+                    "{name} has changed its primary too often since the forced move to know what that kept"
+                ));
+            }
+            Some(primary) => all.push(Source {
+                set: name.to_string(),
+                primary: primary.clone(),
+                kept,
+                has_stranded,
+            }),
+            // It has not moved, so it has lost nothing.
+            None if set.forced_epoch == Epoch::ZERO => {}
+            None => {
+                return refuse(format!(
+                    "{name} has no running primary: try again once it has one"
+                ));
+            }
+        }
+    }
+    if all.iter().all(|it| !it.has_stranded) {
+        let reason = "no forced move has left tablets behind; torn commits are listed only until those have rejoined";
+        return refuse(reason.to_owned());
+    }
+    Ok(all)
 }
 
 /// What a fenced, stranded tablet must save.

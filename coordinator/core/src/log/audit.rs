@@ -27,6 +27,16 @@ impl Audit {
         self.events.push_back((sequence, event));
     }
 
+    /// Makes this a copy of a later state of the same log.
+    pub(crate) fn follow(&mut self, source: &Self) {
+        let newest = self.back().map(|it| it.0);
+        let known = source.partition_point(|it| Some(it.0) <= newest);
+        for (sequence, event) in source.range(known..) {
+            self.push(*sequence, event.clone());
+        }
+        self.trim(source.len(), usize::MAX);
+    }
+
     /// Drops the oldest events until both limits are met.
     pub(crate) fn trim(&mut self, count_max: usize, bytes_max: usize) {
         while (self.events.len() > count_max || self.bytes > bytes_max)

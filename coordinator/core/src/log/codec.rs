@@ -3,7 +3,11 @@
 
 use prost::Message;
 use vt_proto::{
-    convert::ConvertError, epoch::Revision, topology::ReplicaSet, user::GrantScope, wire,
+    convert::ConvertError,
+    epoch::Revision,
+    topology::{ReplicaSet, Standing},
+    user::GrantScope,
+    wire,
 };
 
 use crate::log::{
@@ -53,6 +57,9 @@ pub(crate) fn format_of(command: &Command) -> u32 {
                 if keyspace.online_ddl || keyspace.transaction_mode.is_some() =>
             {
                 format::WORKFLOWS
+            }
+            Some(RecordValue::Coordinator(it)) if it.standing == Standing::NonVoter => {
+                format::NON_VOTERS
             }
             Some(RecordValue::User(user)) if user.has_table_grants() => format::TABLE_RIGHTS,
             Some(RecordValue::Workflow(it)) if it.as_alter().is_some_and(|it| it.has_ties()) => {

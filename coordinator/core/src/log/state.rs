@@ -54,6 +54,22 @@ impl Versioned<RecordValue> {
     }
 }
 
+/// Makes `copy` equal to `source`. If they have the same keys, only the values that differ are cloned.
+pub(crate) fn follow_map<K: Ord + Clone, V: Clone>(
+    copy: &mut BTreeMap<K, V>,
+    source: &BTreeMap<K, V>,
+    is_same: impl Fn(&V, &V) -> bool,
+) {
+    if !copy.keys().eq(source.keys()) {
+        return copy.clone_from(source);
+    }
+    for (old, new) in copy.values_mut().zip(source.values()) {
+        if !is_same(old, new) {
+            old.clone_from(new);
+        }
+    }
+}
+
 macro_rules! define_state {
     ($($kind:ident($($part:ident: $type:ty),+), $table:ident, $word:literal $(, $counter:ident)?;)+) => {
         /// Everything that the coordinators replicate, at one log index: a table for every kind of record, and the next
@@ -85,6 +101,18 @@ macro_rules! define_state {
                     $($($counter: 1,)?)+
                     ..Self::default()
                 }
+            }
+
+            /// Makes this a copy of a later state, but for the outcomes of requests.
+            pub(crate) fn follow(&mut self, source: &Self) {
+                if (self.applied, &self.cluster_id) == (source.applied, &source.cluster_id) {
+                    return;
+                }
+                self.cluster_id.clone_from(&source.cluster_id);
+                (self.applied, self.format, self.next_event) = (source.applied, source.format, source.next_event);
+                $($(self.$counter = source.$counter;)?)+
+                $(follow_map(&mut self.$table, &source.$table, |one, other| one.revision == other.revision);)+
+                self.events.follow(&source.events);
             }
 
             /// The revision of a record; zero if it does not exist.

@@ -53,6 +53,7 @@ pub fn desired(state: &State, members: &SetMembers, alias: &TabletAlias) -> Opti
             None => goal(state, members, set, alias),
         },
         clone_base: clone.map(|it| it.clone_gtids.clone()).unwrap_or_default(),
+        forced_epoch: set.value.forced_epoch,
         follow: state
             .follows
             .get(&tablet.replica_set)

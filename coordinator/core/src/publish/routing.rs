@@ -280,6 +280,7 @@ fn replica(
         mysql: tablet.mysql.clone(),
         healthy: service.is_some_and(|service| service.replicates),
         lag_ms: service.and_then(|service| service.lag_ms),
+        has_differing_rows: service.is_some_and(|service| service.has_differing_rows),
     }
 }
 

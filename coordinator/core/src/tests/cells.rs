@@ -182,6 +182,21 @@ fn the_loss_of_one_cell_delays_no_failover_but_silence_in_most_cells_does() {
 }
 
 #[test]
+fn the_failovers_of_a_large_cell_begin_over_several_ticks() {
+    let mut stage = spread(30, "ab");
+    let failing_over = |stage: &Stage| primaries(stage).matches('-').count();
+    stage.pass(200, &[]);
+    let all = stage.core.state().replica_sets.values();
+    for primary in Vec::from_iter(all.filter_map(|it| it.value.primary.as_ref().map(index_of))) {
+        stage.exit(primary);
+        stage.reports(primary);
+    }
+    assert_eq!(failing_over(&stage), 24);
+    stage.pass(200, &[]);
+    assert_eq!(failing_over(&stage), 30);
+}
+
+#[test]
 fn ackers_settle_outside_the_primarys_cell_and_in_different_cells() {
     for (cells, expected) in [
         ("aabc", "bc"),
@@ -343,4 +358,33 @@ fn a_cell_that_cannot_be_lost_is_named_beforehand() {
         );
     }
     assert!(!findings::ids(&spread(1, "aaa")).contains("cell"));
+}
+
+#[test]
+fn a_mirror_shows_what_the_core_does_while_a_cell_is_lost() {
+    let (mut stage, mut mirror) = (spread(4, "abc"), crate::Mirror::default());
+    let silent = in_cells(&stage, "a");
+    cut_off(&mut stage, &silent);
+    for _ in 0..12 {
+        mirror.follow(&stage.core);
+        let status = &findings::group(&stage, 0);
+        let shown = |core: &Core| {
+            let (sight, state) = (ClusterView { core, status }, core.state());
+            let found = crate::findings::findings(
+                sight,
+                &|_| Default::default(),
+                None,
+                &Default::default(),
+            );
+            (
+                found,
+                Vec::from_iter(state.records()),
+                state.events.clone(),
+                core.members().clone(),
+            )
+        };
+        assert_eq!(shown(mirror.core()), shown(&stage.core));
+        stage.pass(1_000, &silent);
+    }
+    assert!(primaries(&stage).contains('-'));
 }

@@ -232,3 +232,25 @@ fn the_preview_says_when_the_new_primary_would_have_no_acker() {
         assert_eq!(preview.replica_sets[0].lacks_ackers, expected);
     }
 }
+
+#[test]
+fn a_new_leader_knows_the_regions_from_the_records_when_the_primary_has_died_before_its_first_report()
+ {
+    let mut stage = two_regions();
+    stage.step(Event::LeadershipLost);
+    stage.step(Event::LeadershipGained);
+    cut_off(&mut stage, &[0]);
+    stage.position(2, "A:1-5", "A:1-5");
+    stage.pass(20_000, &[0]);
+    for index in [2, 3, 1] {
+        stage.revoke(index);
+        stage.reports(index);
+    }
+    stage.pass(4_000, &[0]);
+    assert!(
+        !primaries(&stage).contains(['x', 'y']),
+        "{:?}",
+        stage.set(0)
+    );
+    assert!(stage.set(0).ackers.iter().all(|it| it.uid() < 102));
+}

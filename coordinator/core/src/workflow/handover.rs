@@ -68,7 +68,10 @@ impl Situation<'_> {
         let (home, other) = moved.sides(workflow.switched);
         let (giver, taker) = (self.report(home), self.report(other));
         let reports = Vec::from_iter(giver.into_iter().chain(taker));
-        if let Some(stopped) = self.failed_verification(&reports) {
+        if let Some(stopped) = self
+            .stop_for_lost_switch()
+            .or_else(|| self.failed_verification(&reports))
+        {
             return Some(stopped);
         }
         if workflow.phase == Phase::Cleaning {

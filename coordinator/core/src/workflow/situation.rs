@@ -16,6 +16,8 @@ use crate::{event::Now, health::Health, log::state::State};
 
 /// A workflow's switch begins only while its copy and all replicas lag by less than this.
 pub(super) const LAG_MS_MAX: u64 = 1_000;
+/// A move's switch waits for a standby that lags more, so that a forced move does not find only half of the copy.
+const STANDBY_LAG_MS_MAX: u64 = 10_000;
 /// The longest pause before a workflow retries a failed switch. The pause doubles with each failure.
 const RETRY_MS_MAX: u64 = 30 * 60_000;
 /// The free space that a copy must leave on every disk.
@@ -211,8 +213,34 @@ impl<'a> Situation<'a> {
                 .as_ref()?
                 .lag_ms
         };
-        let behind = ackers.find(|it| lag_ms(it) >= Some(LAG_MS_MAX))?;
-        Some(format!("replica {behind} is behind"))
+        let behind = ackers.find(|it| lag_ms(it) >= Some(LAG_MS_MAX));
+        behind
+            .map(|it| format!("replica {it} is behind"))
+            .or_else(|| self.lagging_standby())
+    }
+
+    fn lagging_standby(&self) -> Option<String> {
+        self.workflow.as_move().filter(|_| !self.workflow.force)?;
+        let sets = sets(self.state, self.workflow);
+        let tablets = sets.iter().flat_map(|it| self.state.tablets_of(it));
+        let mut aliases = tablets.map(|it| &it.value.alias);
+        let lag_ms = |alias| {
+            self.health
+                .answer(alias, self.now)?
+                .replication
+                .as_ref()?
+                .lag_ms
+        };
+        let behind = aliases.find(|it| {
+            self.state
+                .cell_policies
+                .get(it.cell())
+                .is_some_and(|it| it.value.is_excluded)
+                && lag_ms(it) > Some(STANDBY_LAG_MS_MAX)
+        })?;
+        Some(format!(
+            "standby {behind} is behind; --force switches without it"
+        ))
     }
 
     pub(super) fn is_copied(&self, reports: &[&WorkflowReport]) -> bool {

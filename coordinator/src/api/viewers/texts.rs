@@ -27,7 +27,7 @@ pub fn finding(finding: &Finding) -> Finding {
         BackupOld | CellCannotBeLost | CertificateSoon | ClockOff | CoordinatorMissing
         | DiskFailing | DiskFull | DiskSoonFull | Dns | Drained | FilesShort | Held
         | HostSetting | MemoryShort | MysqldSetting | NotBackedUp | OneLossStopsWrites
-        | ProgramReplaced | RowsDiffer | ServerFull | SharedAccount | Stranded
+        | ProgramReplaced | RowsDiffer | ServerFull | ShardsDiffer | SharedAccount | Stranded
         | SwitchUnverified | TableCacheShort | TablesNotCopied | TabletSilent
         | TransactionsLost | VersionMixed | WorkflowStopped => (sentence.clone(), next_step),
         AccountRefused | BackupTrouble | Blocked | IdsDoubled | KeyUnenforced | MysqldDown

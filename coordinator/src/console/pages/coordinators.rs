@@ -36,6 +36,7 @@ pub fn page(view: &View<'_>) -> Page {
                     (match member.part {
                         _ if status.leader_id == Some(member.id) => "leader",
                         Part::Voter => "voter",
+                        Part::NonVoter => "non-voter",
                         Part::Joining => "joining",
                         Part::Learner => "catching up",
                         Part::Leaving => "leaving",

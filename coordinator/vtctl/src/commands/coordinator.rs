@@ -30,6 +30,9 @@ pub enum Command {
     Add {
         /// The new coordinator's gRPC address, as host:port
         address: String,
+        /// It only keeps a copy of the topology, and never votes or leads; for a standby region
+        #[arg(long)]
+        no_vote: bool,
         #[command(flatten)]
         wait: Wait,
     },
@@ -108,7 +111,11 @@ pub async fn run(command: Command, global: &Global) -> anyhow::Result<()> {
             output::print(global.output, &group, Group::text)
         }
         Command::Status => status::run(global).await,
-        Command::Add { address, wait } => change::add(global, address, &wait).await,
+        Command::Add {
+            address,
+            no_vote,
+            wait,
+        } => change::add(global, address, no_vote, &wait).await,
         Command::Remove { id, wait } => change::remove(global, id, &wait).await,
         Command::Replace { id, address, wait } => change::replace(global, id, address, &wait).await,
         Command::SetAddress { id, address } => change::set_address(global, id, address).await,

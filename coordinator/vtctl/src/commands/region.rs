@@ -3,6 +3,7 @@
 use std::time::{Duration, Instant};
 
 use clap::Subcommand;
+use vt_proto::audit::FindingId;
 use vt_proto::wire::{
     ListReplicaSetsRequest, ListTornCommitsRequest, LossPreview, MoveToRegionRequest,
     PreviewLossRequest, RejoinRegionRequest, ReleaseTabletRequest, ReleasedTablet, ReplicaSet,
@@ -78,7 +79,17 @@ pub async fn run(command: Command, global: &Global) -> anyhow::Result<()> {
             let mut client = patient(global)?;
             let asking = client.call(ListTornCommitsRequest {}, AdminClient::list_torn_commits);
             let torn = Progress::during("reading the binary logs", asking).await?;
-            output::print(global.output, &torn, torn_text)
+            output::print(global.output, &torn, torn_text)?;
+            if torn.undecided_on.is_empty() {
+                return Ok(());
+            }
+            let text = format!(
+                "the list may be incomplete: a branch that {} had prepared has not ended within the time searched",
+                torn.undecided_on
+            );
+            Err(Failure::new(Kind::Failed, text)
+                .next("run the command again when `vtctl xa list` shows no branch")
+                .into())
         }
         Command::Rejoin {
             region,
@@ -175,7 +186,7 @@ async fn fail_over(
         tokio::time::sleep(POLL_INTERVAL).await;
     }
     drop(progress);
-    output::note("next: `vtctl region torn` lists the transactions of which only a part was kept");
+    note_next_steps(client).await;
     match preview.replica_sets.iter().find(|it| it.standby.is_empty()) {
         Some(it) => Err(Failure::new(
             Kind::Failed,
@@ -184,6 +195,20 @@ async fn fail_over(
         .into()),
         None => Ok(()),
     }
+}
+
+async fn note_next_steps(client: &mut Client) {
+    let asking = super::status::ask(client, None, true);
+    // The move has succeeded even if this fails, and the coordinators compare the shards by themselves.
+    let status = Progress::during("comparing the shards' tables", asking).await;
+    for finding in status.iter().flat_map(|it| &it.findings) {
+        if finding.id.as_str() == FindingId::ShardsDiffer {
+            output::note(&finding.sentence);
+        }
+    }
+    output::note(
+        "next: `vtctl region torn` lists the transactions of which only a part was kept, and `vtctl doctor` the tables that differ between shards",
+    );
 }
 
 fn time_text(unix_ms: u64) -> String {
@@ -225,13 +250,18 @@ fn preview_text(preview: &LossPreview) -> String {
             );
         }
     }
+    for id in &preview.lost_switches {
+        text += &format!(
+            "\nThe standbys lack the switch of workflow {id}: its keyspace may also lose rows that are older than these times."
+        );
+    }
     for id in &preview.workflows {
         text += &format!(
             "\nWorkflow {id} may have copied rows that are lost: cancel it, or compare its copy before it switches."
         );
     }
     text + "\nA schema change after these times may be lost in some shards, and kept in others."
-        + "\nThe AUTO_INCREMENT and sequence values of lost rows may be given out again."
+        + "\nSequences skip a million ids. In unsharded keyspaces, the AUTO_INCREMENT values of lost rows are given out again."
 }
 
 fn torn_text(torn: &TornCommits) -> String {

@@ -260,9 +260,9 @@ impl Checker<'_> {
 
     fn coordinator(&mut self, path: &str, coordinator: &Coordinator) {
         self.address(&format!("{path}.address"), &coordinator.address);
-        if !["voter", "leaving"].contains(&coordinator.standing.as_str()) {
+        if !["voter", "non-voter", "leaving"].contains(&coordinator.standing.as_str()) {
             let what = format!(
-                "unknown standing '{}': use voter or leaving",
+                "unknown standing '{}': use voter, non-voter or leaving",
                 coordinator.standing
             );
             self.add(&format!("{path}.standing"), what);

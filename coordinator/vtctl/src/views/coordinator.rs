@@ -23,13 +23,20 @@ pub struct Group {
 pub struct Member {
     pub id: u64,
     pub address: String,
-    /// `joining`, `learner`, `voter` or `leaving`.
+    /// `joining`, `learner`, `voter`, `non-voter` or `leaving`.
     pub part: String,
     pub leader: bool,
     pub matched_index: u64,
     pub last_heard_ms: Option<u64>,
     pub directory_id: Option<String>,
     pub formats: u32,
+}
+
+impl Member {
+    /// Whether it has the part for which it was added.
+    pub fn has_joined(&self) -> bool {
+        matches!(self.part.as_str(), "voter" | "non-voter")
+    }
 }
 
 impl From<wire::ListCoordinatorsResponse> for Group {

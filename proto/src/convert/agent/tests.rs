@@ -148,6 +148,7 @@ fn failed_disk() -> DiskProbe {
 fn desired(goal: Goal) -> Desired {
     Desired {
         clone_base: Default::default(),
+        forced_epoch: Default::default(),
         alias: "zone1-100".parse().unwrap(),
         replica_set: "rs-1".parse().unwrap(),
         generation: Generation(5),

@@ -179,7 +179,14 @@ impl Real {
         let done = match action {
             Action::ConfigureChannel { .. } | Action::RepointChannel { .. } => {
                 let is_new = matches!(action, Action::ConfigureChannel { .. });
-                control::configure(conn, &source, (&user, &password), None, is_new).await
+                control::configure(
+                    conn,
+                    &source,
+                    (&user, &password),
+                    Default::default(),
+                    is_new,
+                )
+                .await
             }
             Action::ResetReplication => control::reset(conn, spare).await,
             Action::StopIoThread => control::stop_io_thread(conn, spare).await,

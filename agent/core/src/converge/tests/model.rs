@@ -212,3 +212,27 @@ fn a_primary_restarts_in_place() {
     );
     assert_eq!(host.claims().serving, Some(Epoch(4)));
 }
+
+#[test]
+fn a_replica_that_becomes_an_acker_just_after_it_connected_acknowledges_at_once() {
+    let mut host = Host::replica();
+    for is_acker in [false, true] {
+        let mut goal = replica_goal();
+        if let Goal::Replica { acker, .. } = &mut goal {
+            *acker = is_acker;
+        }
+        host.order(4, goal);
+        host.run();
+        assert_eq!(host.server().replica_acknowledges, is_acker);
+    }
+}
+
+#[test]
+fn a_distant_source_that_takes_seconds_to_refuse_has_not_accepted_the_replica() {
+    let mut host = Host::replica();
+    (host.memory.io_fatal_since_ms, host.memory.io_started_ms) = (Some(0), Some(1_000));
+    for (now_ms, expected) in [(4_000, Some(0)), (8_000, None)] {
+        host.memory.look(&host.observed, now_ms);
+        assert_eq!(host.memory.io_fatal_since_ms, expected);
+    }
+}

@@ -294,7 +294,7 @@ impl Member {
     pub(super) fn member_statuses(&self, now: Now) -> Vec<MemberStatus> {
         let progress = self.peer.progress();
         let records = self.core.state().coordinators.values();
-        let status = |id: u64, address: &str, leaving: bool| {
+        let status = |id: u64, address: &str, standing: Standing| {
             let heard_ms = self.last_heard_ms.get(&id).copied();
             let heard_ms = heard_ms.or((id == self.config.id).then_some(now.monotonic_ms));
             let matched = progress.iter().find(|p| p.id == id);
@@ -303,8 +303,11 @@ impl Member {
                 address: address.to_owned(),
                 formats: self.formats_of(id),
                 part: match () {
-                    () if leaving => Part::Leaving,
+                    () if standing == Standing::Leaving => Part::Leaving,
                     () if self.membership.votes(id) => Part::Voter,
+                    () if self.membership.holds(id) && standing == Standing::NonVoter => {
+                        Part::NonVoter
+                    }
                     () if self.membership.holds(id) => Part::Learner,
                     () => Part::Joining,
                 },
@@ -313,8 +316,11 @@ impl Member {
             }
         };
         let records = records.map(|record| {
-            let leaving = record.value.standing == Standing::Leaving;
-            status(record.value.id, &record.value.address, leaving)
+            status(
+                record.value.id,
+                &record.value.address,
+                record.value.standing,
+            )
         });
         records.collect()
     }

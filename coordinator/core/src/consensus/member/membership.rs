@@ -46,6 +46,17 @@ impl View<'_> {
         record.is_some_and(|record| record.value.standing == Standing::Voter)
     }
 
+    fn is_to_stay(&self, id: u64) -> bool {
+        let record = self.records.get(&id);
+        record.is_some_and(|record| record.value.standing != Standing::Leaving)
+    }
+
+    /// The learners that are to vote and have caught up.
+    fn ready(&self) -> impl Iterator<Item = u64> {
+        let learners = self.membership.learners.iter().copied();
+        learners.filter(|id| self.is_to_vote(*id) && self.has_caught_up(*id))
+    }
+
     fn progress_of(&self, id: u64) -> Option<&MemberProgress> {
         self.progress.iter().find(|progress| progress.id == id)
     }
@@ -82,20 +93,21 @@ pub(super) fn next(view: &View<'_>) -> MembershipStep {
         return MembershipStep::LeaveJoint;
     }
     let wanted = view.records.values().map(|record| &record.value);
-    let mut wanted = wanted.filter(|record| record.standing == Standing::Voter);
+    let wanted = wanted.filter(|record| record.standing != Standing::Leaving);
     let outside = wanted.clone().filter(|record| !group.holds(record.id));
     if let Some(joined) = outside.clone().find(|r| !r.directory_id.is_empty()) {
         return MembershipStep::Change(vec![MemberChange::AddLearner(joined.id)]);
     }
     let unwanted: Vec<u64> = {
-        let learners = group.learners.iter().filter(|id| !view.is_to_vote(**id));
+        let learners = group.learners.iter().filter(|id| !view.is_to_stay(**id));
         learners.copied().collect()
     };
     if let Some(id) = unwanted.first() {
         return MembershipStep::Change(vec![MemberChange::Remove(*id)]);
     }
-    if let Some(waiting) = wanted.find(|record| !group.voters.contains(&record.id))
-        && !group.learners.iter().any(|id| view.has_caught_up(*id))
+    let mut voters = wanted.filter(|record| record.standing == Standing::Voter);
+    if let Some(waiting) = voters.find(|record| !group.voters.contains(&record.id))
+        && view.ready().next().is_none()
     {
         let (id, address) = (waiting.id, &waiting.address);
         return MembershipStep::Wait(if group.learners.contains(&id) {
@@ -111,14 +123,14 @@ pub(super) fn next(view: &View<'_>) -> MembershipStep {
 
 fn change_voters(view: &View<'_>) -> MembershipStep {
     let group = view.membership;
-    let learners = group.learners.iter().copied();
-    let ready: Vec<u64> = learners.filter(|id| view.has_caught_up(*id)).collect();
+    let ready: Vec<u64> = view.ready().collect();
     let leaving = group.voters.iter().copied();
     let leaving: Vec<u64> = leaving.filter(|id| !view.is_to_vote(*id)).collect();
     let staying = group.voters.iter().filter(|id| !leaving.contains(id));
     let after: Vec<u64> = staying.chain(&ready).copied().collect();
     if ready.is_empty() && leaving.is_empty() {
-        return match view.records.keys().find(|id| !group.holds(**id)) {
+        let has_left = |id: &&u64| !group.holds(**id) && !view.is_to_stay(**id);
+        return match view.records.keys().find(has_left) {
             Some(id) => MembershipStep::Forget(*id),
             None => MembershipStep::Nothing,
         };
@@ -156,20 +168,22 @@ mod tests {
 
     use super::*;
 
-    /// Records as text: `1` a voter, `2-` to leave, `3?` a voter that has not joined.
+    /// Records as text: `1` a voter, `2-` to leave, `3?` a voter that has not joined, `4~` without a vote.
     fn records(text: &str) -> BTreeMap<u64, Versioned<Coordinator>> {
         let record = |word: &str| {
-            let id = word.trim_end_matches(['-', '?']).parse().unwrap();
+            let id = word.trim_end_matches(['-', '?', '~']).parse().unwrap();
             let value = Coordinator {
                 id,
                 address: format!("c{id}:1"),
-                directory_id: if word.ends_with('?') {
+                directory_id: if word.contains('?') {
                     String::new()
                 } else {
                     format!("d{id}")
                 },
                 standing: if word.ends_with('-') {
                     Standing::Leaving
+                } else if word.ends_with('~') {
+                    Standing::NonVoter
                 } else {
                     Standing::Voter
                 },
@@ -244,6 +258,11 @@ mod tests {
                 "1 2 3 4<",
                 change(&[Remove(4)]),
             ),
+            // A member without a vote stays a learner, and delays no other change.
+            ("1 2~", "1", "", "", "1", change(&[AddLearner(2)])),
+            ("1 2~", "1", "2", "", "1 2", Nothing),
+            ("1 2?~", "1", "", "", "1", Nothing),
+            ("1 2~ 4", "1", "2 4", "", "1 2 4", voter.clone()),
             ("", "1 2 3", "", "", "1 2 3", Nothing),
         ];
         for (all, voters, learners, before, heard, expected) in cases {

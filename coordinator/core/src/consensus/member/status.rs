@@ -11,6 +11,8 @@ pub enum Part {
     /// Receives the log and does not vote yet.
     Learner,
     Voter,
+    /// Receives the log, and is never to vote.
+    NonVoter,
     /// The member is being removed from the group.
     Leaving,
 }

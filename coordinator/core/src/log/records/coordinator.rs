@@ -71,6 +71,9 @@ impl Record for Coordinator {
         if old.standing == Standing::Leaving && new.standing != Standing::Leaving {
             return refuse("it is leaving and may be gone already: add a new coordinator instead");
         }
+        if new.standing != Standing::Leaving && new.standing != old.standing {
+            return refuse("it cannot gain or lose its vote: add a new coordinator instead");
+        }
         Ok(())
     }
 }

@@ -250,7 +250,9 @@ fn warnings(state: &State, health: &Health, keyspace: &KeyspaceName, moved: &Mov
     let mut found = Vec::new();
     let count = state.shards_in(keyspace).count();
     let others = state.shards_of(&moved.from).map(|it| &it.value.keyspace);
-    let others = BTreeSet::from_iter(others.filter(|it| *it != keyspace));
+    let others = BTreeSet::from_iter(
+        others.filter(|it| *it != keyspace && state.shards_in(it).count() == 1),
+    );
     if count == 1 && !others.is_empty() {
         found.push(format!(
             "a statement or transaction that uses both {keyspace} and an unsharded keyspace on {} will fail with error 9010; these keyspaces stay there: {}",

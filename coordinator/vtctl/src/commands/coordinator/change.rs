@@ -5,8 +5,8 @@ use std::time::{Duration, Instant};
 
 use serde::Serialize;
 use vt_proto::wire::{
-    AddCoordinatorRequest, RemoveCoordinatorRequest, ReplaceCoordinatorRequest,
-    SetCoordinatorAddressRequest, TransferLeadershipRequest,
+    AddCoordinatorRequest, ListCoordinatorsRequest, RemoveCoordinatorRequest,
+    ReplaceCoordinatorRequest, SetCoordinatorAddressRequest, Standing, TransferLeadershipRequest,
 };
 
 use super::{Wait, group};
@@ -45,18 +45,42 @@ struct Changed {
     configuration: Option<String>,
 }
 
-pub async fn add(global: &Global, address: String, wait: &Wait) -> anyhow::Result<()> {
+pub async fn add(
+    global: &Global,
+    address: String,
+    is_non_voter: bool,
+    wait: &Wait,
+) -> anyhow::Result<()> {
     let mut client = global.client()?;
     let request = AddCoordinatorRequest {
         address,
+        is_non_voter,
         request_id: request_id(),
     };
     let answer = client.call(request, AdminClient::add_coordinator).await?;
+    if is_non_voter {
+        check_has_no_vote(&mut client, answer.id).await?;
+    }
     let change = MembershipChange {
         joins: Some(answer.id),
         leaves: None,
     };
     follow(global, &mut client, answer.revision, change, wait).await
+}
+
+/// A leader of an earlier release does not know the option, and adds a voter.
+async fn check_has_no_vote(client: &mut Client, id: u64) -> Result<(), Failure> {
+    let request = ListCoordinatorsRequest { stale: false };
+    let group = client.call(request, AdminClient::list_coordinators).await?;
+    let mut records = group.members.into_iter().filter_map(|it| it.coordinator);
+    if records.any(|it| it.id == id && it.standing() == Standing::Voter) {
+        let message = format!(
+            "the leading coordinator is too old for --no-vote, and has added {id} as a voter"
+        );
+        let next = format!("run `vtctl coordinator remove {id}`, and upgrade the coordinators");
+        return Err(Failure::new(Kind::Failed, message).next(next));
+    }
+    Ok(())
 }
 
 pub async fn remove(global: &Global, id: u64, wait: &Wait) -> anyhow::Result<()> {
@@ -222,9 +246,9 @@ fn text(changed: &Changed) -> String {
 fn missing(group: &Group, change: &MembershipChange) -> Option<String> {
     let joining = change.joins.and_then(|id| match group.member(id) {
         None => Some(format!("coordinator {id} is not in the group any more")),
-        Some(member) if member.part == "voter" => None,
+        Some(member) if member.has_joined() => None,
         Some(member) => Some(format!(
-            "coordinator {id} at {} is not a voter yet ({})",
+            "coordinator {id} at {} has not joined yet ({})",
             member.address, member.part
         )),
     });
@@ -267,7 +291,7 @@ mod tests {
             ),
             (
                 group(&[(2, "leaving"), (4, "learner")], None),
-                Some("coordinator 4 at  is not a voter yet (learner)"),
+                Some("coordinator 4 at  has not joined yet (learner)"),
             ),
             (
                 group(&[(2, "leaving"), (4, "voter")], None),

@@ -65,13 +65,10 @@ pub async fn follow(
             files::write_coordinators(cluster)?;
             start(cluster, programs)?;
         }
-        let part = |coordinator: LocalCoordinator| {
-            Some(group.member(coordinator.id.into())?.part.as_str())
-        };
         if cluster
             .local_coordinators()
             .into_iter()
-            .all(|it| part(it) == Some("voter"))
+            .all(|it| group.member(it.id.into()).is_some_and(|it| it.has_joined()))
             || Instant::now() > deadline
         {
             return Ok(());
