@@ -2,9 +2,9 @@
 
 import re
 
+from movement.consumer import GTID, Consumer
 from movement.expect import equal
 from movement.names import quoted
-from movement.scenarios.streams import GTID, Consumer
 from movement.session import HOST, Session
 from movement.twins import LENIENT
 

@@ -89,7 +89,7 @@ def play_on_one_cluster(name: str, arguments: argparse.Namespace, shape: tuple[i
     for ending in (signal.SIGTERM, signal.SIGHUP):
         signal.signal(ending, signal.default_int_handler)
     with running_cluster(arguments.own_mount, shape, cells=cells) as cluster:
-        results = [play(it, cluster) for it in sorted(chosen, key=lambda it: it.numbers)]
+        results = [play(it, cluster) for it in sorted(chosen, key=lambda it: (it.comes_last, it.numbers))]
         if FAILED in results:
             keep_logs(cluster, name)
     print(f"{name}: {results.count('passed')} passed, {results.count(FAILED)} failed")

@@ -76,7 +76,16 @@ class Cluster:
             self.grow(replica_sets)
         else:
             self.grow(replica_sets, *options)
+        if os.environ.get("MOVEMENT_AS_LARGE"):
+            self.treat_as_large()
         self.create_user()
+
+    def treat_as_large(self) -> None:
+        """Tablets then report quietly, and routers select their replica sets."""
+        for config in self.local.glob("config/coordinator-*.toml"):
+            config.write_text("quiet_from_tablets = 1\n" + config.read_text().replace("quiet_from_tablets = 1\n", ""))
+            kill([self.pid(config.stem)])
+        self.vtctl("local", "up")
 
     def configure_servers(self, my_cnf: tuple[str, ...]) -> None:
         """Also empties the stopped cluster, because some settings are fixed when a server is initialised."""

@@ -99,6 +99,8 @@ class Scenario:
     own_cluster: tuple[int, int] | None
     # Further settings for the servers of that cluster.
     my_cnf: tuple[str, ...]
+    # It leaves a cluster that cannot be healed.
+    comes_last: bool
 
     @property
     def title(self) -> str:
@@ -108,12 +110,12 @@ class Scenario:
 SCENARIOS: list[Scenario] = []
 
 
-def scenario(*numbers: int, own_cluster: tuple[int, int] | None = None, my_cnf: tuple[str, ...] = ()) -> Callable[[Play], Play]:
+def scenario(*numbers: int, own_cluster: tuple[int, int] | None = None, my_cnf: tuple[str, ...] = (), comes_last: bool = False) -> Callable[[Play], Play]:
     if my_cnf and not own_cluster:
         raise ValueError("my_cnf needs own_cluster")
 
     def register(play: Play) -> Play:
-        SCENARIOS.append(Scenario(numbers, play, own_cluster, my_cnf))
+        SCENARIOS.append(Scenario(numbers, play, own_cluster, my_cnf, comes_last))
         return play
 
     return register

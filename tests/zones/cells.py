@@ -10,11 +10,13 @@ import urllib.request
 from collections import Counter
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import contextmanager
+from contextlib import ExitStack, contextmanager
 
 import pymysql
-from movement.cluster import MAIN, Cluster, frozen, kill
+from movement.__main__ import running_cluster
+from movement.cluster import MAIN, SECOND, Cluster, frozen, kill
 from movement.expect import contains, equal, expect, fails, until
+from movement.network import divided
 from movement.stage import Stage, scenario
 
 CELLS = ("a", "b", "c")
@@ -68,7 +70,7 @@ def writes(stage: Stage, title: str, cell: str, codes: tuple[int, ...] = ()) -> 
             stopped.set()
     pauses, all_errors = [], Counter[int]()
     for keyspace, (acknowledged, errors) in zip(keyspaces, outcomes, strict=True):
-        stored = stage.application(keyspace).column("SELECT id FROM ledger")
+        stored = stage.application(keyspace, tablets_in(cluster, cell)[0]).column("SELECT id FROM ledger")
         equal(set(acknowledged) - set(stored), set(), f"the lost writes of {keyspace}")
         pauses.append(max(later - earlier for earlier, later in itertools.pairwise(acknowledged.values())))
         all_errors += errors
@@ -118,6 +120,43 @@ def nothing_fails_over_when_only_the_agents_of_most_cells_are_silent(stage: Stag
             time.sleep(8)
         cluster.heal()
     equal([it["epoch"] for it in cluster.vtctl("replica-set", "list")], before, "the epochs")
+
+
+@scenario(3)
+def a_cell_with_the_primary_and_an_acker_is_named_before_it_is_lost(stage: Stage) -> None:
+    cluster = stage.enter_context(running_cluster(False, (1, 3), cells="a,b"))
+    cluster.heal()
+    equal((cluster.primary()[0], len(tablets_in(cluster, "a"))), ("a", 2), "the primary's cell, and its tablets")
+    contains(cluster.findings(), "cell a cannot be lost", "could not fail over")
+    agents = [cluster.pid(f"agent-{it}") for it in tablets_in(cluster, "a")]
+    servers = [int((cluster.local / "data" / it / "mysqld.pid").read_text()) for it in tablets_in(cluster, "a")]
+    with frozen(agents + servers):
+        time.sleep(5)
+        equal(cluster.primary()[0], "a", "the primary's cell")
+
+
+@scenario(4)
+def a_cell_that_loses_packets_in_spells_is_drained(stage: Stage) -> None:
+    cluster = prepare(stage)
+    cluster.vtctl("coordinator", "transfer", "--to=1")
+    words = [[f"coordinator-{CELLS.index(cell) + 1}", *tablets_in(cluster, cell)] for cell in CELLS]
+    network, stopped = stage.enter_context(divided(cluster.folder, words[0], words[1] + words[2])), threading.Event()
+
+    def spells() -> None:
+        for loss in itertools.takewhile(lambda _: not stopped.wait(3), itertools.cycle((0.3, 0.3, 0))):
+            network.degrade(loss=loss)
+        network.degrade()
+
+    with ThreadPoolExecutor(1) as pool, ExitStack() as trouble:
+        trouble.callback(stopped.set)
+        with writes(stage, "before and during the drain", "b", (OUTCOME_UNKNOWN,)):
+            pool.submit(spells)
+            time.sleep(8)
+            cluster.vtctl("cell", "drain", "a")
+            stage.callback(cluster.vtctl, "cell", "undrain", "a")
+        equal(primaries(cluster)[0], 0, "the primaries in the drained cell")
+        with writes(stage, "after the drain", "b"):
+            time.sleep(10)
 
 
 @scenario(5)
@@ -186,3 +225,19 @@ def no_primary_moves_to_an_excluded_cell(stage: Stage) -> None:
             until("another primary serves", lambda epoch=epoch: (it := cluster.vtctl("replica-set", "show", MAIN))["epoch"] > epoch and it["serving"], pause=0.2)
             equal(primaries(cluster)[2], 0, "the primaries in the excluded cell")
             time.sleep(2)
+
+
+@scenario(19)
+def in_a_large_cluster_a_router_finds_the_new_primary_of_a_replica_set_that_it_has_not_used(stage: Stage) -> None:
+    cluster = stage.enter_context(running_cluster(False, (2, 2), cells="a,b"))
+    cluster.treat_as_large()
+    keyspace = Stage(cluster).keyspace()
+    others = [cluster.primary(SECOND), *cluster.replicas(SECOND)]
+    kill([cluster.pid(f"agent-{it}") for it in others])
+    for router, loses_coordinators in zip(others, (False, True), strict=True):
+        cluster.heal()
+        cluster.vtctl("replica-set", "switchover", MAIN)
+        with cluster.admin() as admin:
+            kill([cluster.pid(f"coordinator-{it}") for it in "123" if loses_coordinators])
+            with cluster.application(keyspace, router) as session:
+                equal(session.value("SELECT @@server_uuid"), admin.value("SELECT @@server_uuid"), f"the server behind {router}")

@@ -4,10 +4,10 @@ import json
 import re
 
 from ..cluster import MAIN, SECOND
+from ..consumer import GTID, Consumer
 from ..copies import catch_up, plain_replica
 from ..expect import equal, same_rows
 from ..stage import Stage, scenario, vschema_of
-from .streams import GTID, Consumer
 
 CHANGE = r"### (INSERT|UPDATE|DELETE) .*\n(?:###.*\n)*?###   @1=(\d+)\n###   @2=(\d+)\n###   @3=(\d+)\n(?!### SET)"
 

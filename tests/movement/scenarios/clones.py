@@ -7,13 +7,13 @@ from contextlib import suppress
 from datetime import UTC, datetime
 
 from ..cluster import MAIN, SECOND, SET_NAMES, USER, Cluster, kill
+from ..consumer import Consumer
 from ..copies import back_up
 from ..expect import CommandError, equal, expect, fails, same_rows, until
 from ..shop import Shop
 from ..stage import Stage, scenario
 from ..workflow import Move
 from ..writers import COLUMNS
-from .streams import Consumer
 
 OBJECTS = (
     "CREATE TABLE trail (id BIGINT AUTO_INCREMENT PRIMARY KEY, serial BIGINT)",

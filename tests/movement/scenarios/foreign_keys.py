@@ -7,6 +7,7 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 from ..cluster import MAIN, SECOND, kill
+from ..consumer import Consumer
 from ..copies import back_up
 from ..expect import contains, equal, expect, fails, same_rows, until
 from ..family import BOTH, TABLES, Family, values
@@ -16,7 +17,6 @@ from ..stage import Stage, scenario, vschema_of
 from ..twins import Twins, dump
 from ..workflow import Workflow
 from .restores import now, restored
-from .streams import Consumer
 
 SEED = int(os.environ.get("MOVEMENT_SEED", "1"))
 NUMBERS = "(WITH RECURSIVE d (i) AS (SELECT 0 UNION ALL SELECT i + 1 FROM d WHERE i < 999) SELECT a.i * 1000 + b.i AS i FROM d a, d b WHERE a.i < {}) AS numbers"

@@ -1,9 +1,9 @@
 """Changes of the columns at either end of a foreign key, which MySQL restricts or gets wrong."""
 
 from ..cluster import MAIN, SECOND
+from ..consumer import Consumer
 from ..expect import Cases, contains, equal, fails
 from ..stage import Stage, scenario
-from .streams import Consumer
 
 TABLES = (
     "CREATE TABLE parent (id INT, code INT UNIQUE, n INT, PRIMARY KEY (id))",

@@ -1,11 +1,11 @@
 """Moves keep every value and change, whatever the settings of servers and sessions are."""
 
 from ..cluster import MAIN, SECOND
+from ..consumer import Consumer
 from ..expect import contains, equal
 from ..stage import Stage, scenario
 from .moves import COPY
 from .old_copies import move_item, stock
-from .streams import Consumer
 
 SALE = "(id INT PRIMARY KEY, sold TIMESTAMP NOT NULL, day DATE AS (DATE(sold)) STORED"
 IN_UTC = "SET time_zone = '+00:00'"

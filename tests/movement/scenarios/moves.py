@@ -5,6 +5,7 @@ import threading
 from concurrent.futures import ThreadPoolExecutor
 
 from ..cluster import MAIN, SECOND, frozen
+from ..consumer import Consumer
 from ..copies import catch_up, cut_off_router, plain_replica
 from ..expect import contains, equal, expect, fails, same_rows, until
 from ..samples import Samples
@@ -12,7 +13,6 @@ from ..shop import TABLES, Shop, keyspace_id, shard_of
 from ..stage import Stage, scenario
 from ..twins import LENIENT, Twins, definition, dump
 from ..writers import COLUMNS, OWNERS
-from .streams import Consumer
 
 COPY = "--method=copy"
 FAMILY = (

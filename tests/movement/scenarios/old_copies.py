@@ -7,6 +7,7 @@ from datetime import UTC, datetime
 from pathlib import Path
 
 from ..cluster import MAIN, SECOND, USER
+from ..consumer import GTID, Consumer
 from ..copies import back_up, cut_off_router
 from ..expect import PATIENCE_SECONDS, Cases, contains, equal, expect, fails, until
 from ..session import HOST, Session
@@ -15,7 +16,6 @@ from ..stage import Stage, scenario
 from ..workflow import Workflow
 from .moves import COPY, owner_in
 from .splits import start
-from .streams import GTID, Consumer
 
 
 def stock(stage: Stage, replica_set: str = MAIN, table: str = "item") -> str:

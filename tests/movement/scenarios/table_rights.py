@@ -9,12 +9,12 @@ from typing import Any
 import pymysql
 
 from ..cluster import MAIN, SECOND
+from ..consumer import Consumer
 from ..expect import Cases, contains, equal, expect, fails, same_rows
 from ..session import Session
 from ..stage import Stage, scenario, vschema_of
 from ..users import User
 from .splits import start
-from .streams import Consumer
 
 SCHEMA = (
     "CREATE TABLE customer (id INT PRIMARY KEY AUTO_INCREMENT, city VARCHAR(20), card VARCHAR(20))",

@@ -5,13 +5,13 @@ import re
 import subprocess
 
 from ..cluster import MAIN, SECOND
+from ..consumer import Consumer
 from ..copies import back_up, catch_up, plain_replica
 from ..expect import PATIENCE_SECONDS, Cases, Failure, contains, equal, fails
 from ..stage import Stage, scenario, vschema_of
 from .moves import COPY
 from .over_shards import ONLINE, alter_online, sharded
 from .restores import now, restored
-from .streams import Consumer
 
 ZONE = "+05:30"
 TIMES = """made TIMESTAMP NOT NULL DEFAULT '2020-02-02 02:02:02', seen TIMESTAMP(3) NULL DEFAULT '2021-01-01 00:00:00.5' COMMENT 'x',

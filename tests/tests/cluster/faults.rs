@@ -83,7 +83,7 @@ const FAULTS: &[Fault] = faults! {
 
 /// Findings that this suite cannot cause (they need hours, shards, workflows or other releases), and their tests.
 const ELSEWHERE: &[(FindingId, &str)] = &[
-    (FindingId::Stranded, "tests/regions/moves.py"),
+    (FindingId::Stranded, "tests/regions/forced.py"),
     (FindingId::Dns, "tests/movement/scenarios/operations.py"),
     (
         FindingId::AccountRefused,
@@ -95,6 +95,10 @@ const ELSEWHERE: &[(FindingId, &str)] = &[
     ),
     (
         FindingId::RowsHidden,
+        "tests/tests/cluster/sharded_changes.rs",
+    ),
+    (
+        FindingId::ShardsDiffer,
         "tests/tests/cluster/sharded_changes.rs",
     ),
     (
