@@ -25,6 +25,7 @@ NETLINK_NETFILTER, PACKET, VERDICT, CONFIG = 12, 0x300, 0x301, 0x302
 PACKET_HEADER, VERDICT_HEADER, MARK, PAYLOAD = 1, 2, 3, 10
 DROP, ACCEPT = 0, 1
 SO_RCVBUFFORCE = 33
+BATCH_MAX = 10_000
 SYN_WITHOUT_ACK, SYN_AND_ACK = 0x02, 0x12
 # A connection inside one side gets a mark, and then bypasses the queue. Each use needs a new one.
 MARKS = itertools.count(1)
@@ -93,11 +94,18 @@ class Network:
         rows = [it.split() for it in Path("/proc/net/tcp").read_text().splitlines()[1:]]
         self.ends = {(int(it[1][-4:], 16), int(it[2][-4:], 16)): owners.get(f"socket:[{it[9]}]") for it in rows if it[9] != "0"}
 
-    def crosses(self, ports: tuple[int, int], is_new: bool) -> bool:
-        if is_new or ports not in self.ends:
-            self.look_at_sockets()
+    def crosses(self, ports: tuple[int, int]) -> bool:
         # An end that has not been accepted yet belongs to its listener.
         return {self.ends.get(end, self.ends.get((end[0], 0))) for end in (ports, ports[::-1])} == {0, 1}
+
+    def receive(self) -> Iterator[tuple[bytes, bytes]]:
+        """The id and the headers of each packet that is waiting."""
+        with suppress(BlockingIOError):
+            for _ in range(BATCH_MAX):
+                data = self.queue.recv(4096, socket.MSG_DONTWAIT)
+                if struct.unpack_from("H", data, 4) == (PACKET,):
+                    found = attributes_of(data)
+                    yield found[PACKET_HEADER][:4], found[PAYLOAD]
 
     def decide(self, packet: bytes, verdict: int, *more: bytes) -> None:
         self.queue.send(message(VERDICT, attribute(VERDICT_HEADER, struct.pack(">I", verdict) + packet), *more))
@@ -110,24 +118,24 @@ class Network:
         while True:
             while held and held[0][0] <= time.monotonic():
                 self.decide(held.popleft()[1], ACCEPT)
-            if not select.select([self.queue], [], [], max(0, held[0][0] - time.monotonic()) if held else None)[0]:
-                continue
-            data = self.queue.recv(4096)
-            if struct.unpack_from("H", data, 4) != (PACKET,):
-                continue
-            found = attributes_of(data)
-            packet, headers = found[PACKET_HEADER][:4], found[PAYLOAD]
-            ports = struct.unpack_from(">HH", headers, 20)
-            is_new = headers[33] & SYN_AND_ACK == SYN_WITHOUT_ACK
-            if is_new or frozenset(ports) not in crossing:
-                crossing[frozenset(ports)] = self.crosses(ports, is_new)
-            if not crossing[frozenset(ports)]:
-                self.decide(packet, ACCEPT, attribute(MARK, struct.pack(">I", self.mark)))
-            elif random.random() < self.loss.value:
-                self.decide(packet, DROP)
-            else:
-                self.crossed_bytes.value += struct.unpack_from(">H", headers, 2)[0]
-                held.append((time.monotonic() + self.delay_seconds.value, packet))
+            select.select([self.queue], [], [], max(0, held[0][0] - time.monotonic()) if held else None)
+            # One look at the sockets serves a whole batch, or a storm of connections would outrun this process.
+            has_looked = False
+            for packet, headers in list(self.receive()):
+                ports = struct.unpack_from(">HH", headers, 20)
+                is_new = headers[33] & SYN_AND_ACK == SYN_WITHOUT_ACK
+                if is_new or frozenset(ports) not in crossing:
+                    if not has_looked and (is_new or ports not in self.ends):
+                        self.look_at_sockets()
+                        has_looked = True
+                    crossing[frozenset(ports)] = self.crosses(ports)
+                if not crossing[frozenset(ports)]:
+                    self.decide(packet, ACCEPT, attribute(MARK, struct.pack(">I", self.mark)))
+                elif random.random() < self.loss.value:
+                    self.decide(packet, DROP)
+                else:
+                    self.crossed_bytes.value += struct.unpack_from(">H", headers, 2)[0]
+                    held.append((time.monotonic() + self.delay_seconds.value, packet))
 
 
 @contextmanager
