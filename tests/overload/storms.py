@@ -110,7 +110,8 @@ def a_full_server_is_named_in_the_error_and_in_a_finding(stage: Stage) -> None:
         connected = int(admin.rows("SHOW GLOBAL STATUS LIKE 'Threads_connected'")[0][1])
         admin.run(f"SET GLOBAL max_connections = {connected + 40}")
         routers = [shop.address(it) for it in stage.cluster.routers]
-        with Clients(routers, 300, sends("SELECT id FROM stock WHERE id = 1 AND SLEEP(0.5) = 0")) as bad:
+        # The queue must be longer than the 5 s for which a statement waits, even if the pools had idle connections before.
+        with Clients(routers, 300, sends("SELECT id FROM stock WHERE id = 1 AND SLEEP(2) = 0")) as bad:
             bad.start()
             contains(until("the finding appears", lambda: shop.finding("server-full"), pause=0.5), "max_connections")
             time.sleep(8)
