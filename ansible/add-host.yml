@@ -94,7 +94,8 @@
         argv: "{{ vitrail_vtctl + ['coordinator', 'list'] }}"
       register: members
       until: >-
-        members.rc == 0 and vitrail_member_id | int in (members.stdout | from_json).members | selectattr('part', 'in', ['voter', 'non-voter']) | map(attribute='id')
+        members.rc == 0 and vitrail_member_id | int in (members.stdout | from_json).members
+        | selectattr('part', 'in', ['voter', 'non-voter']) | map(attribute='id')
       retries: "{{ vitrail_gate_seconds | int // 2 }}"
       delay: 2
       changed_when: false
