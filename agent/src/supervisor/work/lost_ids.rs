@@ -113,6 +113,7 @@ mod tests {
     use crate::mysqld::testing::TestTablet;
 
     #[tokio::test]
+    #[ignore = "make long SUITE=servers"]
     async fn sequences_skip_ids_once_after_a_forced_move_and_leave_room_in_small_columns() {
         let tablet = TestTablet::up("z-1").await;
         let mut conn = tablet.admin().await;
