@@ -272,6 +272,8 @@ pub struct ReplicaSet {
     pub stranded: BTreeSet<TabletAlias>,
     /// The epoch with which the last forced move began.
     pub forced_epoch: Epoch,
+    /// The first epoch that may lack the writes of the last tablet that was deleted with its loss accepted.
+    pub lossy_epoch: Epoch,
     /// The finished epochs, oldest first, at most [`HISTORY_EPOCHS_MAX`].
     pub history: Vec<FinishedEpoch>,
 }
@@ -295,7 +297,16 @@ impl ReplicaSet {
             writer: None,
             stranded: Default::default(),
             forced_epoch: Default::default(),
+            lossy_epoch: Default::default(),
             history: Vec::new(),
+        }
+    }
+
+    /// The epoch of the primary that a failover would bring, or is bringing.
+    pub fn epoch_of_next_primary(&self) -> Epoch {
+        match self.phase {
+            Phase::Stable => self.epoch.next(),
+            _ => self.epoch,
         }
     }
 

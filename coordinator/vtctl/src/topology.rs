@@ -189,6 +189,8 @@ pub struct ReplicaSet {
     pub stranded: Vec<String>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub forced_epoch: Option<u64>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub lossy_epoch: Option<u64>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub history: Vec<FinishedEpoch>,
 }
@@ -399,6 +401,7 @@ impl ReplicaSet {
             writer: unless_empty(set.writer),
             stranded: set.stranded,
             forced_epoch: (set.forced_epoch > 0).then_some(set.forced_epoch),
+            lossy_epoch: (set.lossy_epoch > 0).then_some(set.lossy_epoch),
             history: set.history,
         }
     }

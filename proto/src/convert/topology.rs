@@ -29,6 +29,7 @@ messages! {
     ReplicaSet {
         history with bounded, name, epoch, phase, primary, durability, ackers, start_gtid,
         restart_after, leaving, raising, locked_out, given_up, writer, stranded, forced_epoch,
+        lossy_epoch,
     }
     VschemaTable { table with not_empty, keyspace, spec_json }
     Drain { tablet as alias }
@@ -239,6 +240,7 @@ mod tests {
             writer: Some("3e11fa47-71ca-11e1-9e33-c80aa9429562".to_owned()),
             stranded: ["zone2-103".parse().unwrap()].into(),
             forced_epoch: Epoch(2),
+            lossy_epoch: Epoch(3),
             history: vec![FinishedEpoch {
                 epoch: Epoch(2),
                 primary: "zone1-101".parse().unwrap(),

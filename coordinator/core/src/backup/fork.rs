@@ -8,7 +8,7 @@ use vt_proto::{
     audit::EventKind,
     backups::{Backup, BackupPolicy, BackupState, Origin},
     epoch::Epoch,
-    topology::{Phase, ReplicaSet},
+    topology::ReplicaSet,
 };
 
 use super::{BackupContext, Commit};
@@ -20,12 +20,8 @@ use crate::log::{
 /// The policy change for the commit that accepts a loss. None if the set has no backups, or a loss is already recorded.
 pub(crate) fn loss_accepted(state: &State, set: &ReplicaSet) -> Option<Change> {
     let record = state.backup_policies.get(&set.name)?;
-    let forks_at = match set.phase {
-        Phase::Stable => set.epoch.next(),
-        _ => set.epoch,
-    };
     let policy = BackupPolicy {
-        forks_at,
+        forks_at: set.epoch_of_next_primary(),
         ..record.value.clone()
     };
     (record.value.forks_at == Epoch::ZERO)

@@ -44,7 +44,8 @@ pub fn delete_tablet(
     let mut command = Command::new(request_id.to_owned(), Vec::new(), Vec::new());
     let mut message = format!("{alias} was deleted");
     if let Some(record) = state.replica_sets.get(set) {
-        if let Some(loss) = loss(state, health, record, alias, now)? {
+        let mut record = record.clone();
+        if let Some(loss) = loss(state, health, &record, alias, now)? {
             if !accept_loss {
                 return refuse(format!(
                     "{loss}: bring it back; if it is permanently lost and its host is off or wiped, run `vtctl tablet delete {alias} --accept-loss`"
@@ -53,8 +54,14 @@ pub fn delete_tablet(
             message = format!("{alias} was deleted with --accept-loss: {loss}");
             let fork = backup::loss_accepted(state, &record.value);
             command.changes.extend(fork);
+            // Its sequences may go back, which routers must check. The forced move has seen to that for a stranded tablet.
+            if state.format >= format::CELLS && !record.value.stranded.contains(alias) {
+                record.value.lossy_epoch = record.value.epoch_of_next_primary();
+            }
         }
-        command.changes.push(without(state, health, record, alias)?);
+        command
+            .changes
+            .push(without(state, health, &record, alias)?);
     }
     let key = RecordKey::Tablet(alias.clone());
     command.changes.push(Change::delete(tablet.revision, key));

@@ -75,6 +75,8 @@ fn a_blocked_failover_continues_after_a_tablet_is_deleted_with_accept_loss() {
     stage.revoke(1);
     stage.pass(400, &[0, 2]);
     assert_eq!(stage.set(0).primary, Some(alias(1)));
+    // Routers then raise its sequences above the ids in use, although it has no backups.
+    assert_eq!(stage.scratch_routes().replica_sets[0].lineage, 2);
     let told = stage.core.state().events.iter();
     let mut told = told.map(|(_, event)| &event.message);
     assert!(told.any(|message| message.contains("was deleted with --accept-loss")));

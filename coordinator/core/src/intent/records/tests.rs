@@ -62,6 +62,7 @@ fn replica_set(name: &str) -> RecordValue {
         writer: None,
         stranded: Default::default(),
         forced_epoch: Default::default(),
+        lossy_epoch: Default::default(),
         history: Vec::new(),
     })
 }

@@ -47,6 +47,7 @@ fn replica_set(name: &str, epoch: u64, phase: Phase, primary: Option<&str>) -> R
         writer: None,
         stranded: Default::default(),
         forced_epoch: Default::default(),
+        lossy_epoch: Default::default(),
         history: Vec::new(),
     }
 }

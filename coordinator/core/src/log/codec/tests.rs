@@ -106,6 +106,7 @@ fn replica_set() -> impl Strategy<Value = ReplicaSet> {
         writer: rest.2.3,
         stranded: Default::default(),
         forced_epoch: Default::default(),
+        lossy_epoch: Default::default(),
         raising: rest.3.map(|(acks, ordered)| Raising { acks, ordered }),
         history: rest.1,
     })
@@ -359,6 +360,7 @@ fn records_that_log_format_one_cannot_express_are_encoded_in_a_newer_format() {
         writer: None,
         stranded: Default::default(),
         forced_epoch: Default::default(),
+        lossy_epoch: Default::default(),
         raising: None,
         history: Vec::new(),
     };
