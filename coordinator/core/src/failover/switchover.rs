@@ -18,6 +18,8 @@ use super::{
 
 /// How long writes may be held for a switchover; then the old primary reopens.
 pub const SWITCHOVER_MS: u64 = 2_000;
+/// The same for a switchover to another region, in which each step takes a long round trip. Routers hold writes for 10 s.
+pub const DISTANT_SWITCHOVER_MS: u64 = 5_000;
 
 /// The maximum lag of a candidate. With more, writers would wait longer than a switchover may take.
 pub const SWITCHOVER_LAG_MS: u64 = 1_000;

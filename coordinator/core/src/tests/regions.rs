@@ -5,7 +5,11 @@ use super::{
     *,
 };
 use crate::{
-    failover::leaving::LOST_MS,
+    failover::{
+        leaving::LOST_MS,
+        phase::switching::APPROACH_MS,
+        switchover::{DISTANT_SWITCHOVER_MS, SWITCHOVER_MS},
+    },
     intent::{backups::LeaderView, cells::Request, regions},
     log::records::RecordValue,
 };
@@ -66,6 +70,30 @@ fn a_planned_move_ends_with_the_primary_and_its_ackers_in_the_new_region() {
         ("x".into(), "y".into())
     );
     assert_eq!(stage.set(0).forced_epoch, Epoch::ZERO);
+}
+
+#[test]
+fn a_switchover_to_another_region_has_more_time_before_it_is_cancelled() {
+    let mut stage = two_regions();
+    ask(&mut stage, |view, id| {
+        regions::move_to(view, ("west", false), id)
+    })
+    .unwrap();
+    let is_switching = |stage: &Stage| matches!(stage.set(0).phase, Phase::Switching { .. });
+    for _ in 0..4 * LOST_MS / 200 {
+        if !is_switching(&stage) {
+            settle(&mut stage, 200);
+        }
+    }
+    // From here on the primary does not report that it is read-only.
+    stage.pass(APPROACH_MS + SWITCHOVER_MS + 600, &[]);
+    assert!(is_switching(&stage), "{:?}", stage.set(0).phase);
+    stage.pass(DISTANT_SWITCHOVER_MS - SWITCHOVER_MS, &[]);
+    let mut told = stage.core.state().events.iter();
+    assert!(told.any(|(_, it)| {
+        it.message
+            .contains("did not become read-only within 5000 ms")
+    }));
 }
 
 #[test]

@@ -14,8 +14,9 @@ use crate::failover::{
     candidate::{ackers_after_switchover, position, writer_to_be},
     evidence::{Death, death},
     history::longer_history,
+    placement::region_of,
     revoke::answer_death,
-    switchover::{SWITCHOVER_MS, able, fit, take_back},
+    switchover::{DISTANT_SWITCHOVER_MS, SWITCHOVER_MS, able, fit, take_back},
     table::Trigger,
     writes,
 };
@@ -78,10 +79,11 @@ pub fn switching(situation: &Situation<'_>, candidate: &TabletAlias, holds: bool
     let blocked = report
         .filter(|report| report.generation >= Generation(situation.set.revision.0))
         .and_then(|report| report.blocked.as_ref());
+    let limit_ms = limit_ms(situation);
     let why = match blocked {
         Some(blocked) => format!("{primary} cannot hand over: {blocked}"),
-        None if situation.phase_age_ms() > SWITCHOVER_MS => {
-            format!("{primary} did not become read-only within {SWITCHOVER_MS} ms")
+        None if situation.phase_age_ms() > limit_ms => {
+            format!("{primary} did not become read-only within {limit_ms} ms")
         }
         None => return Verdict::Wait,
     };
@@ -146,9 +148,23 @@ fn is_demoted(situation: &Situation<'_>, report: &Report) -> bool {
     report.demoted.is_some_and(|demoted| demoted >= asked) && position(report).is_some()
 }
 
+/// How long this switchover may hold writes.
+fn limit_ms(situation: &Situation<'_>) -> u64 {
+    let region = |alias| region_of(situation.state, alias);
+    match (&situation.record().phase, &situation.record().primary) {
+        (Phase::Switching { candidate, .. }, Some(primary))
+            if region(candidate) != region(primary) =>
+        {
+            DISTANT_SWITCHOVER_MS
+        }
+        _ => SWITCHOVER_MS,
+    }
+}
+
 fn in_time(situation: &Situation<'_>, what: &str) -> Verdict {
-    if situation.phase_age_ms() > SWITCHOVER_MS {
-        return take_back(situation, &format!("{what} within {SWITCHOVER_MS} ms"));
+    let limit_ms = limit_ms(situation);
+    if situation.phase_age_ms() > limit_ms {
+        return take_back(situation, &format!("{what} within {limit_ms} ms"));
     }
     Verdict::Wait
 }
