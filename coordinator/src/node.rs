@@ -18,7 +18,7 @@ use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 use vt_coordinator_core::{
     TICK_MS,
-    consensus::member::{Input, Limits, Member, MemberConfig, Output, StopReason, Token},
+    consensus::member::{Counts, Input, Limits, Member, MemberConfig, Output, StopReason, Token},
     event::Now,
     health::OWN_STALL_MS,
 };
@@ -88,6 +88,8 @@ pub struct Node {
     metrics: Arc<Metrics>,
     /// This member's status, cached for the readers of one loop iteration. None until the first read.
     seen: Option<NodeStatus>,
+    /// The member's counts that are in the metrics. It also proposes while it takes input, before it is advanced.
+    counted: Counts,
     last_tick_ms: u64,
     pulses: Pulses,
     was_leader: bool,
@@ -144,6 +146,7 @@ impl Node {
             space: channels.space,
             metrics,
             seen: None,
+            counted: Counts::default(),
             last_tick_ms: clock::now().monotonic_ms,
             pulses: Pulses::default(),
             was_leader: false,
@@ -339,7 +342,6 @@ impl Node {
 
     /// Advances the member after new input, and carries out its outputs.
     fn advance(&mut self, now: Now) -> anyhow::Result<()> {
-        let before = self.member.counts();
         let outputs = self.member.advance(now)?;
         self.seen = None;
         for output in outputs {
@@ -347,6 +349,7 @@ impl Node {
         }
         self.published.changes.publish(self.member.core().window());
         let after = self.member.counts();
+        let before = std::mem::replace(&mut self.counted, after);
         let metrics = &self.metrics;
         metrics.proposals.inc_by(after.proposals - before.proposals);
         metrics
