@@ -65,3 +65,5 @@ fn hex(bytes: &[u8]) -> String {
 pub const LEADER_KEY: &str = "vitrail-leader";
 /// The gRPC metadata key that is `true` if the request may be retried with the same request id.
 pub const RETRYABLE_KEY: &str = "vitrail-retryable";
+/// The gRPC metadata key in which an overloaded leader says how many milliseconds to wait before the next attempt.
+pub const RETRY_AFTER_KEY: &str = "vitrail-retry-after-ms";

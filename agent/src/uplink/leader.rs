@@ -11,8 +11,7 @@ use tonic::{
     Response, Status,
     transport::{Channel, Endpoint as Dial},
 };
-use vt_proto::LEADER_KEY;
-use vt_proto::topology::Endpoint;
+use vt_proto::{LEADER_KEY, RETRY_AFTER_KEY, topology::Endpoint};
 use vt_tls::{dial::connect_live, live::Live};
 
 /// The timeout for connecting to a coordinator. One that is slower is retried later.
@@ -110,6 +109,12 @@ impl LeaderSearch {
 const MEMBERS_MAX: usize = 32;
 /// How many redirects are followed immediately before the backoff applies.
 const HINTS_MAX: u32 = 3;
+
+/// How long an overloaded leader wants to be left alone.
+pub fn asked_pause(status: &Status) -> Option<Duration> {
+    let text = status.metadata().get(RETRY_AFTER_KEY)?.to_str().ok()?;
+    Some(Duration::from_millis(text.parse().ok()?).min(PAUSE_MAX))
+}
 
 fn named_leader(status: &Status) -> Option<Endpoint> {
     let text = status.metadata().get(LEADER_KEY)?.to_str().ok()?;

@@ -24,7 +24,7 @@ use vt_proto::{
 use super::{
     Connections, RequestHandler, Stream,
     desired::{Arrival, read},
-    leader::{LeaderSearch, open_within},
+    leader::{LeaderSearch, asked_pause, open_within},
     learn,
     members::Members,
     pace::Pace,
@@ -176,7 +176,14 @@ impl Uplink {
             search.members.close(&member);
         }
         search.members.note_leader(None);
-        search.leader.failed(Some(&ended));
+        match asked_pause(&ended) {
+            Some(pause) => {
+                search.leader.prefer(member);
+                self.wait_while_calm(pause.mul_f64(1.0 + rand::random::<f64>()))
+                    .await;
+            }
+            None => search.leader.failed(Some(&ended)),
+        }
     }
 
     /// Opens one stream to `member`, and runs it until it ends.

@@ -29,6 +29,8 @@ use crate::node::{Handle, NodeStatus, Orders};
 const FIRST_REPORT_TIMEOUT: Duration = Duration::from_secs(5);
 /// A stream that is silent this long is dead, even if its connection is open. Even a quiet agent reports twice as often.
 const SILENCE_MAX: Duration = Duration::from_secs(10);
+/// How long an overloaded leader tells an agent to stay away: about the time it needs for a full queue of reports.
+const OVERLOAD_PAUSE_MS: u64 = 500;
 /// The longest time for which an agent may wait for this member's leadership in one call.
 const AWAIT_MAX: Duration = Duration::from_secs(600);
 
@@ -111,6 +113,7 @@ impl Link {
                 "an agent's first message must be a report",
             ));
         };
+        admit(&self.service.node, &first)?;
         let claim = self.service.streams.claim(&first, Instant::now());
         let claim = claim.map_err(Status::already_exists)?;
         let mut held = AliasGuard {
@@ -264,6 +267,14 @@ impl Link {
     }
 }
 
+/// An overloaded leader takes in only the tablets that see trouble, because a failover may be waiting for them.
+fn admit(node: &Handle, first: &Report) -> Result<(), Status> {
+    if first.is_calm() && node.is_overloaded() {
+        return Err(error::retry_after(OVERLOAD_PAUSE_MS));
+    }
+    Ok(())
+}
+
 enum AgentEvent {
     Report(Box<Report>),
     Answer(Box<AgentAnswer>),
@@ -278,6 +289,22 @@ pub mod tests {
     };
 
     use super::*;
+
+    #[tokio::test]
+    async fn an_overloaded_leader_tells_only_tablets_that_see_no_trouble_to_come_back_later() {
+        let (node, _inbox, _unread) = Handle::new();
+        let calm = report("zone1-100", 3306);
+        assert!(admit(&node, &calm).is_ok());
+        while !node.is_overloaded() {
+            node.report(calm.clone()).await;
+        }
+        let refused = admit(&node, &calm).unwrap_err();
+        assert_eq!(
+            refused.metadata().get(vt_proto::RETRY_AFTER_KEY).unwrap(),
+            "500"
+        );
+        assert!(admit(&node, &Report::starting(calm.tablet)).is_ok());
+    }
 
     /// The first report of a tablet whose mysqld listens on that port.
     pub fn report(alias: &str, port: u16) -> Report {

@@ -10,7 +10,7 @@ use vt_coordinator_core::log::refusal::Refusal;
 use vt_proto::convert::{ConvertError, parse};
 
 use crate::node::{ReadError, WriteError};
-use vt_proto::{LEADER_KEY, RETRYABLE_KEY};
+use vt_proto::{LEADER_KEY, RETRY_AFTER_KEY, RETRYABLE_KEY};
 
 /// The error of a member that is not the leader. Callers go to the leader's address if there is one, or else retry.
 pub fn not_leader(leader: Option<String>) -> Status {
@@ -35,6 +35,17 @@ pub fn stopping() -> Status {
 /// A retryable error for a request that was not started.
 pub fn exhausted(message: String) -> Status {
     with(Code::ResourceExhausted, message, RETRYABLE_KEY, "true")
+}
+
+/// Like [`exhausted`], and says when to come back.
+pub fn retry_after(pause_ms: u64) -> Status {
+    let mut status = exhausted(format!(
+        "the leader is overloaded: try again in {pause_ms} ms"
+    ));
+    status
+        .metadata_mut()
+        .insert(RETRY_AFTER_KEY, pause_ms.into());
+    status
 }
 
 /// The gRPC status for a failed write.

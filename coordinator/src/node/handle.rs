@@ -315,6 +315,11 @@ impl Handle {
         self.requests.send(request).await.is_ok()
     }
 
+    /// Whether so many requests wait for the node that their queue is half full.
+    pub fn is_overloaded(&self) -> bool {
+        self.requests.capacity() < REQUESTS_MAX / 2
+    }
+
     /// Tells the node that an agent's stream has ended.
     pub async fn stream_ended(&self, alias: TabletAlias) {
         drop(self.requests.send(Request::StreamEnded(alias)).await);
