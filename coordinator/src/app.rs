@@ -1,6 +1,6 @@
 //! Starts the parts of a coordinator in dependency order, and stops them in reverse.
 
-use std::{collections::BTreeMap, io, net::SocketAddr, sync::Arc, time::Duration};
+use std::{collections::BTreeMap, net::SocketAddr, sync::Arc, time::Duration};
 
 use anyhow::{Context, anyhow, bail};
 use tokio::{
@@ -9,9 +9,7 @@ use tokio::{
     task::spawn_blocking,
     time::timeout,
 };
-use tokio_stream::Stream;
 use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
-use tonic::service::Routes;
 use tracing::info;
 use vt_coordinator_core::{
     consensus::{joining::Introduction, peer::Stored},
@@ -19,10 +17,9 @@ use vt_coordinator_core::{
 };
 use vt_proto::{topology::Coordinator, wire::MemberMessage};
 use vt_tls::{
-    listen::{Connection, Incoming, Limits, Mode},
+    listen::{Incoming, Limits, Mode},
     live::Live,
     role::Role,
-    trust::Revoked,
 };
 
 use crate::{
@@ -40,22 +37,15 @@ use crate::{
     metrics::Metrics,
     monitor::Monitor,
     node::{Handle, Node, NodeChannels, NodeConfig},
-    raft::{
-        thread::{RaftThread, split_members},
-        transport::Outbox,
-    },
+    raft::{thread::RaftThread, transport::Outbox},
     relay::Relay,
     restore::{self, Wanted},
     storage::{DiskStorage, Storage},
     stores::{self, Stores},
 };
 
-/// The keepalive interval, which detects connections to vanished peers.
-const KEEPALIVE: Duration = Duration::from_secs(5);
-/// The stream limit of one connection. An agent needs two, an operator's tool a few.
-const STREAMS_PER_CONNECTION_MAX: u32 = 256;
-/// The header size limit of one request: enough for a certificate's name and a little metadata.
-const HEADER_BYTES_MAX: u32 = 16 << 10;
+mod grpc;
+
 /// The connection limit of the HTTP port: enough for Prometheus, a load balancer and some people.
 const HTTP_CONNECTIONS_MAX: usize = 256;
 /// How long open streams and requests may delay the stop.
@@ -162,8 +152,8 @@ impl App {
         // Only a member of a group waits for its revocation list. A new member must be reachable to get one.
         let stored_list = revoked.filter(|_| group.borrow().is_some());
         let thread = RaftThread::start().context("the raft thread cannot start")?;
-        let grpc = (self.incoming, thread.handle.clone());
-        let grpc = spawn(serve_grpc(grpc, routes, stored_list, stop_servers.clone()));
+        let grpc = (self.incoming, thread.handle.clone(), self.handle.feed());
+        let grpc = spawn(grpc::serve(grpc, routes, stored_list, stop_servers.clone()));
         let beginning = Beginning {
             alone: restore::alone(&self.config, &me.directory_id),
             me,
@@ -371,40 +361,4 @@ async fn open_doors(
     let grpc = Incoming::start(listener, mode, limits, "grpc", tls.clone());
     let http = Incoming::start(http_listener, http_mode, http_limits, "http", tls.clone());
     Ok((grpc.context("listen")?, http.context("http_listen")?, live))
-}
-
-/// Other members are served on `raft_thread`.
-async fn serve_grpc(
-    (incoming, raft_thread): (Incoming, tokio::runtime::Handle),
-    routes: Routes,
-    stored_list: Option<Revoked>,
-    stop: CancellationToken,
-) -> anyhow::Result<()> {
-    // Waits for the revocation list, or a revoked certificate would be accepted for a moment after each restart.
-    if let Some(revoked) = stored_list {
-        stop.run_until_cancelled(revoked.known()).await;
-    }
-    let (members, others) = split_members(incoming);
-    let members = raft_thread.spawn(serve_connections(members, routes.clone(), stop.clone()));
-    let members = AbortOnDropHandle::new(members);
-    tokio::try_join!(serve_connections(others, routes, stop), async {
-        members.await?
-    })?;
-    Ok(())
-}
-
-async fn serve_connections(
-    incoming: impl Stream<Item = io::Result<Connection>>,
-    routes: Routes,
-    stop: CancellationToken,
-) -> anyhow::Result<()> {
-    tonic::transport::Server::builder()
-        .http2_keepalive_interval(Some(KEEPALIVE))
-        .http2_keepalive_timeout(Some(KEEPALIVE))
-        .max_concurrent_streams(STREAMS_PER_CONNECTION_MAX)
-        .http2_max_header_list_size(HEADER_BYTES_MAX)
-        .add_routes(api::guard::guarded(routes))
-        .serve_with_incoming_shutdown(incoming, stop.cancelled_owned())
-        .await
-        .context("the gRPC server has failed")
 }

@@ -23,6 +23,9 @@ use tracing::{info, warn};
 use vt_coordinator::{app::App, config::Config, logging, node::Handle, panics, restore};
 use vt_coordinator_core::log::format;
 
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
 /// Exit code for a configuration that cannot be used.
 const EXIT_BAD_CONFIG: u8 = 2;
 /// In the data directory: the formats of the stored data, a name and a number on each line. The

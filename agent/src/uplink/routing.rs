@@ -47,7 +47,9 @@ const SAVE_PERIOD_HEALTH: Duration = Duration::from_secs(30);
 const SETTLED: Duration = Duration::from_secs(1);
 /// The ping interval. A dead coordinator must be noticed before a failover ends, or the router misses the new primary.
 const KEEPALIVE: Duration = Duration::from_millis(450);
-/// The same in a large cluster, while the router has served nobody.
+/// The same in a large cluster, whose failovers take longer, and whose routers must not all leave a busy coordinator.
+const KEEPALIVE_LARGE: Duration = Duration::from_millis(900);
+/// The same there while the router has served nobody.
 const KEEPALIVE_UNUSED: Duration = Duration::from_secs(10);
 /// Largest message on the wire: a snapshot of all routes, or a schema change for each of many shards.
 pub(super) const MESSAGE_LENGTH_MAX: usize = 256 << 20;
@@ -83,10 +85,13 @@ impl<P: Publish> RoutingWatch<P> {
             turn: Arc::default(),
             retired: self.shared.retired.clone(),
         };
+        let mut is_large = false;
         loop {
             let stream = async {
                 let member = search.next().await;
-                let Err(ended) = self.run_stream(&member, &mut search, &mut saver).await;
+                let Err(ended) = self
+                    .run_stream(&member, &mut search, &mut saver, &mut is_large)
+                    .await;
                 (member, ended)
             };
             let (member, ended) = tokio::select! {
@@ -105,28 +110,30 @@ impl<P: Publish> RoutingWatch<P> {
         saver.save().await;
     }
 
+    /// `is_large` lasts from one stream to the next, because another ping interval needs another connection.
     async fn run_stream(
         &mut self,
         member: &Endpoint,
         search: &mut LeaderSearch,
         saver: &mut Saver,
+        is_large: &mut bool,
     ) -> Result<Infallible, Status> {
-        let (mut wanted, mut keepalive, mut selection) = (self.used.wanted(), KEEPALIVE, None);
-        let mut channel = dial(member, self.shared.tls.as_ref(), keepalive).await?;
+        let (mut wanted, mut open) = (self.used.wanted(), None);
         loop {
+            let selection = is_large.then(|| wanted.borrow_and_update().clone());
+            let keepalive = match &selection {
+                None => KEEPALIVE,
+                Some(sets) if sets.is_empty() => KEEPALIVE_UNUSED,
+                Some(_) => KEEPALIVE_LARGE,
+            };
+            let channel = match open.take() {
+                Some((channel, interval)) if interval == keepalive => channel,
+                _ => dial(member, self.shared.tls.as_ref(), keepalive).await?,
+            };
             let inbox = self.subscribe(channel.clone(), selection.as_ref()).await?;
             self.follow(inbox, (selection, &mut wanted), (member, search), saver)
                 .await?;
-            let sets = wanted.borrow_and_update().clone();
-            let needed = if sets.is_empty() {
-                KEEPALIVE_UNUSED
-            } else {
-                KEEPALIVE
-            };
-            if std::mem::replace(&mut keepalive, needed) != needed {
-                channel = dial(member, self.shared.tls.as_ref(), needed).await?;
-            }
-            selection = Some(sets);
+            (open, *is_large) = (Some((channel, keepalive)), true);
         }
     }
 

@@ -31,6 +31,10 @@ mod tablet;
 
 use tablet::{CELLS, Fleet, SimulatedTablet};
 
+/// The tablets share two cores with the coordinators that are measured, so they should take little.
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
 /// Real agents each have a processor for their handshakes. Here only so many begin theirs at a time.
 const STARTING_MAX: usize = 16;
 /// An agent that is not connected after this time lets the next one start, and goes on trying.

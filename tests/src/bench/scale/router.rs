@@ -21,14 +21,19 @@ use vt_proto::wire::{
     routing_update::Update,
 };
 
-use crate::bench::client::ApiEndpoint;
+use crate::bench::{
+    agents::{self, TABLETS_PER_SET},
+    client::ApiEndpoint,
+};
 
 /// How long an update may take to reach all routers before the benchmark fails.
 const NEWS_TIMEOUT: Duration = Duration::from_secs(30);
 /// Enough for the full routing state of the largest planned topology, with a margin.
 const MESSAGE_BYTES_MAX: usize = 256 << 20;
-/// The ping interval of a real router.
-const KEEPALIVE: Duration = Duration::from_millis(450);
+/// The ping interval of a real router in a large cluster.
+const KEEPALIVE: Duration = Duration::from_millis(900);
+/// Each router uses so many replica sets, and gets the health of the others only every few seconds.
+const SETS_USED: usize = 16;
 /// The pause between two attempts to connect.
 const PAUSE: Duration = Duration::from_millis(200);
 /// Real routers each have a processor for their handshakes. Here only so many begin theirs at a time.
@@ -154,6 +159,13 @@ impl Router {
                 Some(Update::Delta(body)) => wire::RoutingDelta::decode(body)?.to,
                 None => None,
             },
+            can_select: true,
+            selection: Some(wire::ReplicaSetSelection {
+                replica_sets: Vec::from_iter(
+                    (0..SETS_USED)
+                        .map(|it| agents::replica_set((self.number + it) * TABLETS_PER_SET)),
+                ),
+            }),
             ..WatchRoutingRequest::default()
         };
         let mut news = client.watch(request).await?.into_inner();
