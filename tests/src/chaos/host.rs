@@ -5,7 +5,7 @@ use std::{
     env,
     fs::{self, File},
     os::unix::fs::MetadataExt,
-    path::Path,
+    path::{Path, PathBuf},
     process::{Child, Command, Stdio},
     time::{Duration, Instant},
 };
@@ -119,6 +119,15 @@ impl Host {
         self.disk()?.mount_again()
     }
 
+    /// With VT_RELEASED_DIR, every second host has the agent in that folder, as in the middle of an upgrade.
+    fn folder_of(&self, name: &str) -> PathBuf {
+        let released = env::var_os("VT_RELEASED_DIR").filter(|it| !it.is_empty());
+        match released {
+            Some(folder) if name == "vt-agent" && self.number % 2 == 1 => folder.into(),
+            _ => self.files.programs.clone(),
+        }
+    }
+
     fn spawn(&mut self, name: &str) -> anyhow::Result<()> {
         let short = name.trim_start_matches("vt-");
         let file = |end| format!("{short}{}.{end}", self.number);
@@ -132,7 +141,7 @@ impl Host {
             .envs(kept)
             .arg(format!("--net={}", network::namespace(self.number)))
             .arg("--")
-            .arg(self.files.programs.join(name))
+            .arg(self.folder_of(name).join(name))
             .arg("--config")
             .arg(self.files.directory.join(file("toml")))
             .stdin(Stdio::null())
