@@ -1,7 +1,7 @@
 //! Raises the coordinators' stored data format with the first command that needs a newer one. Until then they can be
 //! rolled back to the previous release.
 
-use vt_proto::{report::MysqldState, topology::Coordinator};
+use vt_proto::{epoch::Epoch, report::MysqldState, topology::Coordinator};
 
 use super::{CALLER_BYTES_MAX, refuse, workflows::switch_of};
 use crate::{
@@ -15,6 +15,9 @@ use crate::{
     },
 };
 
+/// Added to the event of a deletion whose accepted loss could not be recorded.
+pub const SEQUENCES_UNCHECKED: &str = "a coordinator is down or too old to record this loss: if the replica set has sequence tables, raise their next_id above the ids in use";
+
 /// Adds a raise of the group's log format to the command if it needs one. `understood` maps a coordinator's id to the
 /// newest format that it supports.
 pub fn within_format(
@@ -23,6 +26,10 @@ pub fn within_format(
     understood: impl Fn(u64) -> Option<u32>,
     mut command: Command,
 ) -> Result<Command, Refusal> {
+    let can_adopt = |id: &u64| understood(*id) >= Some(format::ACCEPTED_LOSSES);
+    if state.format < format::ACCEPTED_LOSSES && !state.coordinators.keys().all(can_adopt) {
+        leave_loss_unrecorded(&mut command);
+    }
     let mut needed = codec::format_of(&command);
     if state.format < format::LARGE_COMMANDS && needs_large_commands(state, &command) {
         needed = needed.max(format::LARGE_COMMANDS);
@@ -77,6 +84,18 @@ pub fn within_format(
         }
     }
     Ok(command)
+}
+
+/// A blocked failover waits for such a command, so it must not be refused for its format.
+fn leave_loss_unrecorded(command: &mut Command) {
+    for change in &mut command.changes {
+        if let Some(RecordValue::ReplicaSet(set)) = &mut change.value
+            && std::mem::take(&mut set.lossy_epoch) > Epoch::ZERO
+            && let Some(event) = command.events.first_mut()
+        {
+            event.message = format!("{}; {SEQUENCES_UNCHECKED}", event.message);
+        }
+    }
 }
 
 /// Whether the command exceeds the old size limits, or starts a sharding workflow whose switch will. The leader commits

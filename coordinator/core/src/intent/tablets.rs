@@ -54,8 +54,7 @@ pub fn delete_tablet(
             message = format!("{alias} was deleted with --accept-loss: {loss}");
             let fork = backup::loss_accepted(state, &record.value);
             command.changes.extend(fork);
-            // Its sequences may go back, which routers must check. The forced move has seen to that for a stranded tablet.
-            if state.format >= format::CELLS && !record.value.stranded.contains(alias) {
+            if needs_record_of_loss(state, &record.value, alias) {
                 record.value.lossy_epoch = record.value.epoch_of_next_primary();
             }
         }
@@ -73,6 +72,14 @@ pub fn delete_tablet(
     let event = event(now, EventKind::TabletDeleted, &subject, message);
     command.events.push(event);
     Ok(command)
+}
+
+/// Sequences may go back, so routers must check them. A backup policy or a forced move tells them that already, and a
+/// cluster without a vschema has none.
+fn needs_record_of_loss(state: &State, set: &ReplicaSet, alias: &TabletAlias) -> bool {
+    !state.vschema_tables.is_empty()
+        && !state.backup_policies.contains_key(&set.name)
+        && !set.stranded.contains(alias)
 }
 
 /// Removes the tablet from its replica set. A set left with no tablet or shard was misconfigured, and is deleted.

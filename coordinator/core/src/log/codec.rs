@@ -115,7 +115,7 @@ fn of_replica_set(set: &ReplicaSet) -> u32 {
         (set.raising.is_some(), format::RAISING),
         (set.writer.is_some(), format::WRITERS),
         (set.forced_epoch.0 > 0, format::CELLS),
-        (set.lossy_epoch.0 > 0, format::CELLS),
+        (set.lossy_epoch.0 > 0, format::ACCEPTED_LOSSES),
     ];
     let said = fields.into_iter().filter(|(is_said, _)| *is_said);
     said.map(|(_, format)| format)

@@ -61,6 +61,8 @@ pub const QUERY_RULES: u32 = REVOCATIONS;
 pub const CELLS: u32 = REVOCATIONS;
 /// The log format that introduced coordinators without a vote. Adopted with the first one.
 pub const NON_VOTERS: u32 = REVOCATIONS;
+/// The log format that records an accepted loss in a replica set without backups. Adopted with the first one, if possible.
+pub const ACCEPTED_LOSSES: u32 = REVOCATIONS;
 /// The newest log format that coordinators adopt automatically. Their records list no higher one until it is in use.
 pub const UNASKED: u32 = REFUSALS;
 /// The newest format that this member understands.

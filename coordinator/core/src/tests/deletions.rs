@@ -1,6 +1,9 @@
 //! Tests of deleting permanently lost tablets: when it is allowed, and how the replica set continues.
 
+use vt_proto::topology::{Coordinator, Standing, VschemaTable};
+
 use super::*;
+use crate::log::records::RecordValue;
 
 pub(super) fn delete(
     stage: &mut Stage,
@@ -49,6 +52,50 @@ fn a_primary_or_semi_sync_replica_cannot_be_deleted() {
     );
 }
 
+/// Routers raise a sequence above the ids in use when the lineage of its replica set rises.
+#[test]
+fn an_accepted_loss_without_backups_starts_a_lineage_or_warns_of_sequences() {
+    for (understood, lineage) in [
+        (Some(format::NEWEST), 2),
+        (Some(format::WORKFLOWS), 0),
+        (None, 0),
+    ] {
+        let mut stage = Stage::stable_in(format::UNASKED);
+        let member = Coordinator {
+            id: 1,
+            address: "c1:1".to_owned(),
+            directory_id: String::new(),
+            standing: Standing::Voter,
+            formats: format::UNASKED,
+        };
+        let sequence = VschemaTable {
+            keyspace: "shop".parse().unwrap(),
+            table: "ids".to_owned(),
+            spec_json: r#"{"type":"sequence"}"#.to_owned(),
+        };
+        for value in [
+            RecordValue::Coordinator(member),
+            RecordValue::VschemaTable(sequence),
+        ] {
+            stage.core.state.put(Revision(1), value);
+        }
+        lose_source(&mut stage, 1);
+        stage.pass(4_000, &[0, 2]);
+        let (state, health) = (stage.core.state(), stage.core.health());
+        let command = intent::delete_tablet(state, health, &alias(2), true, "delete", stage.now);
+        let command =
+            intent::within_format(state, health, |_| understood, command.unwrap()).unwrap();
+        let warns = command.events[0]
+            .message
+            .ends_with(intent::SEQUENCES_UNCHECKED);
+        stage.submit(command).unwrap();
+        stage.pass(200, &[0, 2]);
+        assert_eq!(stage.set(0).epoch, Epoch(2));
+        assert_eq!(stage.scratch_routes().replica_sets[0].lineage, lineage);
+        assert_eq!(warns, lineage == 0);
+    }
+}
+
 /// The primary and one of two ackers are lost. The remaining acker may lack acknowledged writes.
 #[test]
 fn a_blocked_failover_continues_after_a_tablet_is_deleted_with_accept_loss() {
@@ -75,8 +122,6 @@ fn a_blocked_failover_continues_after_a_tablet_is_deleted_with_accept_loss() {
     stage.revoke(1);
     stage.pass(400, &[0, 2]);
     assert_eq!(stage.set(0).primary, Some(alias(1)));
-    // Routers then raise its sequences above the ids in use, although it has no backups.
-    assert_eq!(stage.scratch_routes().replica_sets[0].lineage, 2);
     let told = stage.core.state().events.iter();
     let mut told = told.map(|(_, event)| &event.message);
     assert!(told.any(|message| message.contains("was deleted with --accept-loss")));

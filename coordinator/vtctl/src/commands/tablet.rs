@@ -77,6 +77,9 @@ pub async fn run(command: Command, global: &Global) -> anyhow::Result<()> {
                 request_id: request_id(),
             };
             let written = client.call(request, AdminClient::delete_tablet).await?;
+            for warning in &written.warnings {
+                output::note(&format!("warning: {warning}"));
+            }
             let deleted = Deleted {
                 revision: written.revision,
                 tablet: alias,
