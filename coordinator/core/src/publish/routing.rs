@@ -208,14 +208,15 @@ fn atomic_commits(
     }
 }
 
-/// The set's backup lineage. After an accepted data loss it is the epoch, also without backups or before their policy is updated.
+/// The set's backup lineage. After an accepted data loss it rises with the next primary, whatever the backup policy says.
 fn lineage(state: &State, record: &ReplicaSet) -> u64 {
     let of_backups = match state.backup_policies.get(&record.name) {
         Some(policy) if policy.value.is_left_by(record.epoch) => record.epoch.0,
         Some(policy) => policy.value.lineage,
         None => 0,
     };
-    of_backups.max(record.forced_epoch.max(record.lossy_epoch).0)
+    let of_deletion = record.lossy_epoch.min(record.epoch);
+    of_backups.max(record.forced_epoch.max(of_deletion).0)
 }
 
 /// Whether the set's servers have an account for each user. If not, routers log in as `vt_app` for all users, so false

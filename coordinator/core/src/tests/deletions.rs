@@ -88,6 +88,14 @@ fn an_accepted_loss_without_backups_starts_a_lineage_or_warns_of_sequences() {
         let warns = command.events[0]
             .message
             .ends_with(intent::SEQUENCES_UNCHECKED);
+        let mut before_failover = stage.core.clone();
+        for change in &command.changes {
+            let value = change.value.clone().into_iter();
+            value.for_each(|it| before_failover.state.put(Revision(2), it));
+        }
+        let core = std::mem::replace(&mut stage.core, before_failover);
+        assert!(stage.scratch_routes().replica_sets[0].lineage < 2);
+        stage.core = core;
         stage.submit(command).unwrap();
         stage.pass(200, &[0, 2]);
         assert_eq!(stage.set(0).epoch, Epoch(2));
