@@ -170,7 +170,11 @@ impl Router {
         };
         let mut news = client.watch(request).await?.into_inner();
         drop(turn);
-        while let Some(update) = news.message().await?.and_then(|it| it.update) {
+        while let Some(message) = news.message().await? {
+            // The greeting has no update if the router is up to date.
+            let Some(update) = message.update else {
+                continue;
+            };
             look(&self.board, update.clone(), &mut self.done)?;
             let is_first = self.last.replace(update).is_none();
             self.board
