@@ -21,6 +21,7 @@ use self::report::TaskChannels;
 use crate::config::Config;
 
 pub mod desired;
+mod dial;
 pub mod leader;
 mod members;
 mod pace;

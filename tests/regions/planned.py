@@ -13,6 +13,7 @@ from movement.expect import equal, expect, fails, until
 from movement.stage import Stage, scenario
 
 from .setting import (
+    FAR_ROUND_TRIP_MS,
     ROUND_TRIP_MS,
     SIDES,
     Ledger,
@@ -69,6 +70,20 @@ def a_link_that_loses_packets_causes_no_election_or_failover(stage: Stage) -> No
         time.sleep(60 * float(os.environ.get("REGIONS_MINUTES", "1")))
         equal((epochs(cluster), cluster.vtctl("coordinator", "list")["term"]), before, "the epochs and the term")
         equal(dict(ledger.errors), {}, "the errors")
+        for region in ("west", "east"):
+            cluster.vtctl("region", "switchover", f"--to={region}")
+            wait_until_whole(cluster, region)
+    ledger.check_all_servers([set(ledger.acknowledged)] * 2)
+
+
+@scenario(19)
+def agents_reach_a_leader_on_another_continent(stage: Stage) -> None:
+    """A TLS connection needs three round trips, which is longer than an agent waits for one coordinator."""
+    cluster, ledger = prepare(stage, is_divided=False), Ledger(stage)
+    divide(stage).degrade(FAR_ROUND_TRIP_MS)
+    cluster.vtctl("coordinator", "transfer", "--to=2")
+    until("all tablets report to it", lambda: all(it["report"] for it in cluster.vtctl("tablet", "list")), pause=0.2)
+    with ledger.transfers(tablets(cluster, "east")[0]):
         for region in ("west", "east"):
             cluster.vtctl("region", "switchover", f"--to={region}")
             wait_until_whole(cluster, region)

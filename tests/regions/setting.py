@@ -21,6 +21,7 @@ CELLS = ("east1", "east2", "west1", "west2")
 # Sharding keys of the first replica set and of the second.
 SIDES = (1, 4)
 ROUND_TRIP_MS = 80
+FAR_ROUND_TRIP_MS = 250
 
 
 def tablets(cluster: Cluster, region: str, replica_set: str | None = None) -> list[str]:

@@ -1,21 +1,11 @@
 //! Finds the leader among the coordinators: tries each in turn, and follows the redirect of a non-leader.
 
-use std::{
-    collections::BTreeMap,
-    sync::{Mutex, PoisonError},
-    time::Duration,
-};
+use std::time::Duration;
 
 use tokio::time::{Instant, sleep_until, timeout};
-use tonic::{
-    Response, Status,
-    transport::{Channel, Endpoint as Dial},
-};
+use tonic::{Response, Status};
 use vt_proto::{LEADER_KEY, RETRY_AFTER_KEY, topology::Endpoint};
-use vt_tls::{dial::connect_live, live::Live};
 
-/// The timeout for connecting to a coordinator. One that is slower is retried later.
-const CONNECT_TIMEOUT: Duration = Duration::from_millis(500);
 /// How long a coordinator may take to accept a new stream.
 const OPEN_TIMEOUT: Duration = Duration::from_secs(1);
 /// The first and the longest pause after all members have been tried without success.
@@ -137,52 +127,6 @@ pub async fn open_within<T>(
     let late = |_| Status::deadline_exceeded(format!("timed out opening {what}"));
     let response = timeout(limit, opening).await.map_err(late)?;
     response.map(Response::into_inner)
-}
-
-/// Opens a channel to a member, with the agent's certificate or, without one, in plaintext. A member that disappears
-/// silently is noticed after twice `keepalive`: the ping interval plus its timeout.
-pub async fn dial(
-    member: &Endpoint,
-    tls: Option<&Live>,
-    keepalive: Duration,
-) -> Result<Channel, Status> {
-    let unavailable =
-        |error: String| Status::unavailable(format!("{}:{}: {error}", member.host, member.port));
-    let host = if member.host.contains(':') {
-        format!("[{}]", member.host)
-    } else {
-        member.host.clone()
-    };
-    let endpoint = Dial::from_shared(format!("http://{host}:{}", member.port))
-        .map_err(|error| unavailable(error.to_string()))?
-        .connect_timeout(CONNECT_TIMEOUT)
-        .http2_keep_alive_interval(keepalive)
-        .keep_alive_timeout(keepalive)
-        .keep_alive_while_idle(true)
-        .tcp_nodelay(true);
-    let connected = connect_live(endpoint, tls).await;
-    let distrusted = connected.as_ref().err().filter(|error| error.refused);
-    tell(member, distrusted.map(|error| error.what.as_str()));
-    connected.map_err(|error| unavailable(error.what))
-}
-
-/// The last TLS trust error logged for each member, so that constant retries log each reason only once.
-static TOLD: Mutex<BTreeMap<(String, u16), String>> = Mutex::new(BTreeMap::new());
-/// The most coordinators for which a logged TLS error is remembered. A configuration names only a handful.
-const TOLD_MAX: usize = 64;
-
-fn tell(member: &Endpoint, distrust: Option<&str>) {
-    let key = (member.host.clone(), member.port);
-    let mut told = TOLD.lock().unwrap_or_else(PoisonError::into_inner);
-    let Some(why) = distrust else {
-        told.remove(&key);
-        return;
-    };
-    if told.get(&key).is_some_and(|before| before == why) || told.len() >= TOLD_MAX {
-        return;
-    }
-    tracing::error!(member = %member.host, port = member.port, why, "a coordinator and this agent do not trust each other");
-    told.insert(key, why.to_owned());
 }
 
 #[cfg(test)]

@@ -12,13 +12,16 @@ use tokio::{
     task::JoinSet,
     time::{sleep, timeout},
 };
-use tonic::{Status, transport::Channel};
+use tonic::{Code, Status, transport::Channel};
 use vt_proto::{
     topology::Endpoint,
     wire::{AwaitLeadershipRequest, agent_uplink_client::AgentUplinkClient},
 };
 
-use super::{Connections, leader::dial};
+use super::{
+    Connections,
+    dial::{Dialer, key},
+};
 
 /// The ping interval. The stream to the leader has a quicker check of its own.
 const KEEPALIVE: Duration = Duration::from_secs(30);
@@ -35,6 +38,7 @@ type Leader = Option<(Endpoint, u64)>;
 #[derive(Clone)]
 struct Shared {
     connections: Connections,
+    dialer: Arc<Dialer>,
     channels: Arc<Mutex<BTreeMap<(String, u16), Channel>>>,
     /// The member that has the tablet's stream.
     leader: watch::Sender<Leader>,
@@ -72,6 +76,7 @@ impl Elections {
 impl Members {
     pub(super) fn new(connections: Connections) -> Self {
         let shared = Shared {
+            dialer: Arc::new(Dialer::new(connections.tls.clone())),
             connections,
             channels: Arc::default(),
             leader: watch::Sender::default(),
@@ -122,10 +127,6 @@ impl Members {
     }
 }
 
-fn key(member: &Endpoint) -> (String, u16) {
-    (member.host.clone(), member.port)
-}
-
 impl Shared {
     fn channels(&self) -> MutexGuard<'_, BTreeMap<(String, u16), Channel>> {
         self.channels.lock().unwrap_or_else(PoisonError::into_inner)
@@ -136,7 +137,7 @@ impl Shared {
         if let Some(channel) = open {
             return Ok(channel);
         }
-        let channel = dial(member, self.connections.tls.as_ref(), KEEPALIVE).await?;
+        let channel = self.dialer.dial(member, KEEPALIVE).await?;
         self.channels().insert(key(member), channel.clone());
         Ok(channel)
     }
@@ -165,7 +166,15 @@ impl Shared {
 
     /// The member's term once it leads, or 0 after a long wait. None if it cannot be reached.
     async fn ask(&self, member: &Endpoint) -> Option<u64> {
-        let mut client = AgentUplinkClient::new(self.channel(member).await.ok()?);
+        let mut channel = self.channel(member).await;
+        // The next call would come too late to take over a slow handshake.
+        if channel
+            .as_ref()
+            .is_err_and(|it| it.code() == Code::DeadlineExceeded)
+        {
+            channel = self.channel(member).await;
+        }
+        let mut client = AgentUplinkClient::new(channel.ok()?);
         let request = AwaitLeadershipRequest {
             cluster_id: self.connections.cluster_id.borrow().clone(),
             wait_ms: WAIT.as_millis() as u64,

@@ -98,6 +98,8 @@ struct Search {
     members: Members,
     /// The leader's last word. Anything but `Unspecified` says that the cluster is large.
     pace: ReportPace,
+    /// Until a leader has answered, the cluster may be a large one whose agents all start at once.
+    knows_size: bool,
 }
 
 impl Search {
@@ -106,7 +108,7 @@ impl Search {
     }
 
     fn patience(&self) -> Duration {
-        if self.is_large() {
+        if self.is_large() || !self.knows_size {
             PATIENCE_IN_A_CROWD
         } else {
             PATIENCE
@@ -121,6 +123,7 @@ impl Uplink {
             leader: LeaderSearch::new(self.shared.coordinators.clone(), 0),
             members: Members::new(self.shared.clone()),
             pace: ReportPace::Unspecified,
+            knows_size: false,
         };
         let mut elections = search.members.elections();
         let connecting = async {
@@ -208,7 +211,7 @@ impl Uplink {
             tokio::select! {
                 message = inbox.message() => {
                     let message = message?.ok_or_else(|| Status::unavailable("the coordinator ended the stream"))?;
-                    search.pace = message.pace();
+                    (search.pace, search.knows_size) = (message.pace(), true);
                     pace.follow(search.pace);
                     checking = check_later(channel.clone(), search.patience());
                     if !std::mem::replace(&mut greeted, true) {

@@ -24,7 +24,8 @@ use vt_router::elsewhere::{Question, Questions};
 
 use super::{
     Connections, RequestHandler, Stream,
-    leader::{LeaderSearch, dial, open},
+    dial::Dialer,
+    leader::{LeaderSearch, open},
     routing::MESSAGE_LENGTH_MAX,
 };
 
@@ -85,9 +86,10 @@ impl RouterLink {
     /// A router without a tablet looks for the leader itself.
     async fn run_alone(&mut self) {
         let mut search = LeaderSearch::new(self.shared.coordinators.clone(), 0);
+        let dialer = Dialer::new(self.shared.tls.clone());
         loop {
             let member = search.next().await;
-            let ended = match dial(&member, self.shared.tls.as_ref(), KEEPALIVE).await {
+            let ended = match dialer.dial(&member, KEEPALIVE).await {
                 Ok(channel) => {
                     self.run_stream(channel, || search.succeeded(&member), pending::<()>())
                         .await

@@ -30,7 +30,8 @@ use vt_router::topology::UsedSets;
 
 use super::{
     Connections,
-    leader::{LeaderSearch, dial, open},
+    dial::Dialer,
+    leader::{LeaderSearch, open},
     learn,
 };
 use crate::guard::write_durably;
@@ -85,12 +86,13 @@ impl<P: Publish> RoutingWatch<P> {
             turn: Arc::default(),
             retired: self.shared.retired.clone(),
         };
+        let dialer = Dialer::new(self.shared.tls.clone());
         let mut is_large = false;
         loop {
             let stream = async {
                 let member = search.next().await;
                 let Err(ended) = self
-                    .run_stream(&member, &mut search, &mut saver, &mut is_large)
+                    .run_stream((&dialer, &member), &mut search, &mut saver, &mut is_large)
                     .await;
                 (member, ended)
             };
@@ -113,7 +115,7 @@ impl<P: Publish> RoutingWatch<P> {
     /// `is_large` lasts from one stream to the next, because another ping interval needs another connection.
     async fn run_stream(
         &mut self,
-        member: &Endpoint,
+        (dialer, member): (&Dialer, &Endpoint),
         search: &mut LeaderSearch,
         saver: &mut Saver,
         is_large: &mut bool,
@@ -128,7 +130,7 @@ impl<P: Publish> RoutingWatch<P> {
             };
             let channel = match open.take() {
                 Some((channel, interval)) if interval == keepalive => channel,
-                _ => dial(member, self.shared.tls.as_ref(), keepalive).await?,
+                _ => dialer.dial(member, keepalive).await?,
             };
             let inbox = self.subscribe(channel.clone(), selection.as_ref()).await?;
             self.follow(inbox, (selection, &mut wanted), (member, search), saver)

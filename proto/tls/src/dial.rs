@@ -18,7 +18,7 @@ use tonic::{
     transport::{Channel, Endpoint},
 };
 
-use crate::{files::TlsFiles, live::Live, role::Leaf, trust::WrongRole};
+use crate::{files::TlsFiles, listen::Limits, live::Live, role::Leaf, trust::WrongRole};
 
 mod stream;
 
@@ -49,7 +49,7 @@ pub fn connect(
     endpoint: Endpoint,
     files: Option<&TlsFiles>,
 ) -> impl Future<Output = Result<Channel, DialError>> {
-    connect_with(endpoint, files.cloned().map(Keys::Files))
+    connect_with(endpoint, files.cloned().map(Keys::Files), Duration::ZERO)
 }
 
 /// Connects with the last valid certificate loaded, so a daemon with broken TLS files still reaches the coordinators.
@@ -57,15 +57,37 @@ pub fn connect_live(
     endpoint: Endpoint,
     live: Option<&Live>,
 ) -> impl Future<Output = Result<Channel, DialError>> {
-    connect_with(endpoint, live.cloned().map(Keys::Live))
+    connect_with(endpoint, live.cloned().map(Keys::Live), Duration::ZERO)
 }
 
-async fn connect_with(endpoint: Endpoint, keys: Option<Keys>) -> Result<Channel, DialError> {
+/// Like `connect_live`, but the endpoint's timeout covers only the TCP connection. The handshake gets as long as the
+/// server allows for it.
+pub fn connect_patiently(
+    endpoint: Endpoint,
+    live: Option<&Live>,
+) -> impl Future<Output = Result<Channel, DialError>> {
+    connect_with(
+        endpoint,
+        live.cloned().map(Keys::Live),
+        Limits::default().handshake_time,
+    )
+}
+
+async fn connect_with(
+    endpoint: Endpoint,
+    keys: Option<Keys>,
+    handshake_time: Duration,
+) -> Result<Channel, DialError> {
     let connected = match keys {
         None => endpoint.connect().await,
         Some(keys) => {
-            let limit = endpoint.get_connect_timeout().unwrap_or(CONNECT_TIMEOUT);
-            let connector = Connector { keys, limit };
+            let tcp_limit = endpoint.get_connect_timeout().unwrap_or(CONNECT_TIMEOUT);
+            let limit = tcp_limit + handshake_time;
+            let connector = Connector {
+                keys,
+                tcp_limit,
+                limit,
+            };
             endpoint
                 .connect_timeout(limit)
                 .connect_with_connector(connector)
@@ -78,6 +100,7 @@ async fn connect_with(endpoint: Endpoint, keys: Option<Keys>) -> Result<Channel,
 /// Makes the TLS connections of one channel.
 struct Connector {
     keys: Keys,
+    tcp_limit: Duration,
     limit: Duration,
 }
 
@@ -94,16 +117,17 @@ impl Service<Uri> for Connector {
     }
 
     fn call(&mut self, uri: Uri) -> Connecting {
-        let (keys, limit) = (self.keys.clone(), self.limit);
-        Box::pin(async move {
-            let late =
-                |_| io::Error::new(io::ErrorKind::TimedOut, "the connection attempt timed out");
-            timeout(limit, open(keys, uri)).await.map_err(late)?
-        })
+        let (opening, limit) = (open(self.keys.clone(), uri, self.tcp_limit), self.limit);
+        Box::pin(within(limit, opening))
     }
 }
 
-pub(crate) async fn open(keys: Keys, uri: Uri) -> io::Result<Connection> {
+async fn within<T>(limit: Duration, step: impl Future<Output = io::Result<T>>) -> io::Result<T> {
+    let late = |_| io::Error::new(io::ErrorKind::TimedOut, "the connection attempt timed out");
+    timeout(limit, step).await.map_err(late)?
+}
+
+pub(crate) async fn open(keys: Keys, uri: Uri, tcp_limit: Duration) -> io::Result<Connection> {
     let host = uri.host().unwrap_or_default();
     let host = host.trim_start_matches('[').trim_end_matches(']');
     let port = uri.port_u16().unwrap_or_default();
@@ -115,7 +139,7 @@ pub(crate) async fn open(keys: Keys, uri: Uri) -> io::Result<Connection> {
             Arc::new(loaded.map_err(io::Error::other)?)
         }
     };
-    let stream = TcpStream::connect((host, port)).await?;
+    let stream = within(tcp_limit, TcpStream::connect((host, port))).await?;
     stream.set_nodelay(true)?;
     let connector = TlsConnector::from(Arc::clone(&loaded.client));
     let mut stream = connector.connect(name, stream).await?;
@@ -141,7 +165,7 @@ pub(crate) async fn open(keys: Keys, uri: Uri) -> io::Result<Connection> {
 /// if one side refuses the other.
 pub async fn presented_id(address: &str, live: &Live, limit: Duration) -> Option<Arc<str>> {
     let uri = format!("http://{address}").parse().ok()?;
-    let opened = timeout(limit, open(Keys::Live(live.clone()), uri)).await;
+    let opened = timeout(limit, open(Keys::Live(live.clone()), uri, limit)).await;
     Some(opened.ok()?.ok()?.into_inner().id)
 }
 

@@ -73,7 +73,7 @@ impl Server {
 
     async fn dial_with(&self, keys: Keys, host: &str) -> Result<Client, String> {
         let uri = format!("http://{host}:{}", self.address.port());
-        let opened = tokio::time::timeout(DEADLINE, open(keys, uri.parse().unwrap()));
+        let opened = tokio::time::timeout(DEADLINE, open(keys, uri.parse().unwrap(), DEADLINE));
         match opened.await.unwrap() {
             Ok(stream) => Ok(Client(stream.into_inner().tls)),
             Err(error) => Err(explain(&error).what),
