@@ -21,6 +21,7 @@ pub mod process;
 pub mod protocol;
 
 mod control;
+mod doublewrite;
 mod keeper;
 mod state;
 

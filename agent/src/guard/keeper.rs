@@ -9,7 +9,7 @@ use std::{
 };
 
 use super::{
-    GuardConfig, GuardError, INITIALISING_FILE, STATE_FILE,
+    GuardConfig, GuardError, INITIALISING_FILE, STATE_FILE, doublewrite,
     marker::Marker,
     process::{self, Process},
     protocol::{Exit, Reply, Request, Server, StartSpec, Status},
@@ -209,6 +209,7 @@ impl Keeper {
     }
 
     fn spawn(&mut self, spec: StartSpec) -> io::Result<()> {
+        doublewrite::remove_if_cloned(&self.config.mysql_dir)?;
         self.state.incarnation += 1;
         self.state.process = None;
         self.state.spec = Some(spec.clone());

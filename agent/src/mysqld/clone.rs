@@ -303,6 +303,8 @@ fn escaped(text: &str) -> String {
 
 #[cfg(test)]
 mod tests {
+    use std::{fs::File, os::unix::fs::MetadataExt};
+
     use super::*;
     use crate::mysqld::{
         rewind::forget_identity,
@@ -398,6 +400,8 @@ mod tests {
         let executed = value(&mut source, "SELECT @@GLOBAL.gtid_executed").await;
         let uuid = "SELECT @@server_uuid";
         let former = value(&mut recipient.admin().await, uuid).await;
+        let doublewrite = recipient.layout().mysql_dir.join("#ib_16384_0.dblwr");
+        let old_pages = File::open(&doublewrite).unwrap();
         let password = &recipient.passwords.replication;
         let cloned = copy_over(&donor, &recipient, password).await;
         assert_eq!(cloned.unwrap(), Cloned::Restarting);
@@ -420,9 +424,13 @@ mod tests {
         let own = value(&mut copy, uuid).await;
         assert_ne!(own, value(&mut source, uuid).await);
         assert_eq!(own, former, "CLONE leaves a server its uuid");
+        let is_removed = |file: &File| file.metadata().unwrap().nlink() == 0;
+        assert!(is_removed(&old_pages), "crash recovery would restore them");
+        let new_pages = File::open(&doublewrite).unwrap();
         recipient.kill().await;
         forget_identity(recipient.layout()).unwrap();
         recipient.start().await;
+        assert!(!is_removed(&new_pages), "crash recovery needs them");
         let mut copy = recipient.admin().await;
         assert_ne!(value(&mut copy, uuid).await, former);
         assert_eq!(verify(&mut copy).await.unwrap(), Ok(()), "still");
