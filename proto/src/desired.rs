@@ -81,7 +81,7 @@ pub struct Desired {
     /// Non-empty while shards are being moved to this replica set by CLONE. The replication source is then another
     /// set's primary, and a tablet that lacks these transactions must clone that primary.
     pub clone_base: GtidSet,
-    /// The epoch of the replica set's last forced move, or zero. The first primary after it skips ids in all sequences.
+    /// The epoch of the last forced move or accepted loss, or zero. The first primary after it skips ids in all sequences.
     pub forced_epoch: Epoch,
 }
 

@@ -212,13 +212,13 @@ fn keep_atomic_commits(snapshot: &mut Arc<RoutingSnapshot>, before: &RoutingSnap
 }
 
 #[cfg(test)]
-mod tests {
+pub(crate) mod tests {
     use super::*;
     use vt_proto::epoch::Revision;
     use vt_proto::routing::{ReplicaSetRoute, RoutingVersion};
     use vt_proto::topology::Endpoint;
 
-    fn snapshot(revision: u64, epoch: u64) -> RoutingSnapshot {
+    pub(crate) fn snapshot(revision: u64, epoch: u64) -> RoutingSnapshot {
         let primary = (
             "zone1-1".parse().unwrap(),
             Endpoint {

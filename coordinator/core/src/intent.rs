@@ -62,9 +62,10 @@ pub mod ways_back;
 pub mod workflows;
 
 pub use crate::log::checks::{TEXT_BYTES_MAX, known_keyspace};
+pub use crate::publish::lost_ids::SEQUENCES_UNCHECKED;
 pub use attempt::{Attempt, Plan, plan};
 pub use drains::{check_exclusive_drain, set_drained};
-pub use formats::{SEQUENCES_UNCHECKED, within_format};
+pub use formats::within_format;
 pub use holds::set_hold;
 pub use lost::forget_lost;
 pub use prepared::{end_prepared, holder};

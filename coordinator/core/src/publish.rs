@@ -3,5 +3,6 @@
 
 pub mod deliveries;
 pub mod desired;
+pub(crate) mod lost_ids;
 pub mod routing;
 pub mod window;

@@ -175,15 +175,20 @@ impl Counter {
 pub struct History {
     /// Changes with each new primary of the sequence's replica set.
     pub epochs: u64,
-    /// Zero until the sequence's replica set is restored. After that, a restore of any replica set changes it.
+    /// Zero until the sequence's replica set, or an earlier one, is restored. After that, a restore of any replica set changes it.
     pub restores: u64,
 }
 
 impl History {
     pub fn of(snapshot: &RoutingSnapshot, keyspace: &str) -> Self {
-        let shards = snapshot.keyspace(keyspace).map(|it| &it.shards);
+        let route = snapshot.keyspace(keyspace);
         let mut history = Self::default();
-        for shard in shards.into_iter().flatten() {
+        // The sequence may have moved away from a restored replica set before any router checked it.
+        let left = route.into_iter().flat_map(|it| &it.handovers);
+        for set in left.filter_map(|it| snapshot.replica_set(&it.from)) {
+            history.restores += set.lineage;
+        }
+        for shard in route.into_iter().flat_map(|it| &it.shards) {
             if let Some(set) = snapshot.replica_set(&shard.replica_set) {
                 history.epochs += set.epoch.0;
                 history.restores += set.lineage;
@@ -198,6 +203,10 @@ impl History {
 
 #[cfg(test)]
 mod tests {
+    use std::sync::Arc;
+
+    use vt_proto::routing::{Handover, KeyspaceRoute};
+
     use super::*;
 
     #[test]
@@ -227,6 +236,40 @@ mod tests {
             [3, 3, 2, 1].map(|it| counter.give(it, until, history)),
             [Some(10), None, Some(13), None]
         );
+    }
+
+    #[test]
+    fn a_sequence_counts_as_restored_after_it_has_left_a_restored_replica_set() {
+        let mut snapshot = crate::topology::tests::snapshot(1, 1);
+        Arc::make_mut(&mut snapshot.replica_sets[0]).lineage = 4;
+        let mut route = KeyspaceRoute {
+            name: "shop".parse().unwrap(),
+            shards: Vec::new(),
+            vschema: None,
+            routing_rules: None,
+            workflows: Vec::new(),
+            handovers: Vec::new(),
+            layouts: Vec::new(),
+            last_switch: None,
+            online_ddl: false,
+            transaction_mode: None,
+        };
+        snapshot.keyspaces = vec![Arc::new(route.clone())];
+        assert_eq!(History::of(&snapshot, "shop").restores, 0);
+        route.handovers.push(Handover {
+            number: 1,
+            from: snapshot.replica_sets[0].name.clone(),
+            to: "rs1".parse().unwrap(),
+            schemas: vec!["shop".to_owned()],
+            closed_at: Default::default(),
+            opened_at: Default::default(),
+            are_first: true,
+            are_last: true,
+            is_clone: false,
+            time_ms: 0,
+        });
+        snapshot.keyspaces = vec![Arc::new(route)];
+        assert_eq!(History::of(&snapshot, "shop").restores, 4);
     }
 
     #[test]

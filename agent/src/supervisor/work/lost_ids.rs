@@ -1,5 +1,5 @@
-//! After a forced move, makes all sequences skip ids before applications write. The lost rows had ids that other systems,
-//! or rows on other replica sets, may refer to.
+//! After a forced move or another accepted loss, makes all sequences skip ids before applications write. The lost rows had
+//! ids that other systems, or rows on other replica sets, may refer to.
 
 use vt_planner::sharding::COUNTER_TABLE;
 use vt_proto::{

@@ -3,7 +3,7 @@
 
 use vt_proto::{epoch::Epoch, report::MysqldState, topology::Coordinator};
 
-use super::{CALLER_BYTES_MAX, refuse, workflows::switch_of};
+use super::{CALLER_BYTES_MAX, SEQUENCES_UNCHECKED, refuse, workflows::switch_of};
 use crate::{
     health::Health,
     log::{
@@ -14,9 +14,6 @@ use crate::{
         state::State,
     },
 };
-
-/// Added to the event of a deletion whose accepted loss could not be recorded.
-pub const SEQUENCES_UNCHECKED: &str = "a coordinator is down or too old to record this loss: if the replica set has sequence tables, raise their next_id above the ids in use";
 
 /// Adds a raise of the group's log format to the command if it needs one. `understood` maps a coordinator's id to the
 /// newest format that it supports.

@@ -53,7 +53,7 @@ pub fn desired(state: &State, members: &SetMembers, alias: &TabletAlias) -> Opti
             None => goal(state, members, set, alias),
         },
         clone_base: clone.map(|it| it.clone_gtids.clone()).unwrap_or_default(),
-        forced_epoch: set.value.forced_epoch,
+        forced_epoch: super::lost_ids::lossy_epoch(state, &set.value),
         follow: state
             .follows
             .get(&tablet.replica_set)

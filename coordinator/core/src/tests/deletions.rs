@@ -3,7 +3,7 @@
 use vt_proto::topology::{Coordinator, Standing, VschemaTable};
 
 use super::*;
-use crate::log::records::RecordValue;
+use crate::log::{records::RecordValue, set_members::SetMembers};
 
 pub(super) fn delete(
     stage: &mut Stage,
@@ -52,9 +52,9 @@ fn a_primary_or_semi_sync_replica_cannot_be_deleted() {
     );
 }
 
-/// Routers raise a sequence above the ids in use when the lineage of its replica set rises.
+/// Routers also raise a sequence above the ids in use when the lineage of its replica set rises.
 #[test]
-fn an_accepted_loss_without_backups_starts_a_lineage_or_warns_of_sequences() {
+fn after_an_accepted_loss_the_next_primary_skips_ids_whatever_the_format() {
     for (understood, lineage) in [
         (Some(format::NEWEST), 2),
         (Some(format::WORKFLOWS), 0),
@@ -101,6 +101,27 @@ fn an_accepted_loss_without_backups_starts_a_lineage_or_warns_of_sequences() {
         assert_eq!(stage.set(0).epoch, Epoch(2));
         assert_eq!(stage.scratch_routes().replica_sets[0].lineage, lineage);
         assert_eq!(warns, lineage == 0);
+        stage.revoke(1);
+        stage.pass(400, &[0, 2]);
+        assert_eq!(stage.set(0).primary, Some(alias(1)));
+        let skips_at = |stage: &Stage| {
+            let state = stage.core.state();
+            let desired =
+                crate::publish::desired::desired(state, &SetMembers::of(state), &alias(1));
+            desired.unwrap().forced_epoch
+        };
+        assert_eq!(skips_at(&stage), Epoch(2));
+        stage.serve(1);
+        stage.pass(200, &[0, 2]);
+        assert_eq!(stage.set(0).phase, Phase::Stable);
+        // A later primary does not skip again: it finds the row of epoch 2.
+        let mut later = stage.set(0).clone();
+        (later.epoch, later.phase) = (Epoch(3), Phase::Establishing);
+        stage
+            .core
+            .state
+            .put(Revision(99), RecordValue::ReplicaSet(later));
+        assert!(skips_at(&stage) <= Epoch(2));
     }
 }
 

@@ -30,7 +30,7 @@ pub enum Command {
     ///
     /// Stop its agent first. If the tablet may hold acknowledged writes that no other tablet has, the command is
     /// refused and says what the tablet had. If a failover is waiting for the tablet, --accept-loss lets it continue
-    /// without it.
+    /// without it; the replica set's sequences then skip a million ids.
     #[command(after_help = "Example:\n  vtctl tablet delete zone1-103")]
     Delete {
         /// The tablet's alias, as in zone1-100
@@ -45,6 +45,8 @@ pub enum Command {
 struct Deleted {
     revision: u64,
     tablet: String,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    warnings: Vec<String>,
 }
 
 pub async fn run(command: Command, global: &Global) -> anyhow::Result<()> {
@@ -83,6 +85,7 @@ pub async fn run(command: Command, global: &Global) -> anyhow::Result<()> {
             let deleted = Deleted {
                 revision: written.revision,
                 tablet: alias,
+                warnings: written.warnings,
             };
             output::print(global.output, &deleted, |deleted| {
                 format!("{} is deleted", deleted.tablet)
