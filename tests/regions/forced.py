@@ -192,6 +192,30 @@ def the_old_owner_of_a_shard_loses_the_switch(stage: Stage) -> None:
     lose_a_switch(stage, MAIN)
 
 
+@scenario(15)
+def one_replica_set_loses_the_switch_of_a_schema_change(stage: Stage) -> None:
+    cluster, ledger = prepare(stage), Ledger(stage)
+    consumer, west = stream_of(stage, ledger.keyspace), tablets(cluster, "west")[0]
+    stage.application(ledger.keyspace).run("INSERT INTO ledger VALUES (1, 1), (4, 1)")
+    change = stage.alter(ledger.keyspace, "ledger", "MODIFY id BIGINT", (MAIN, SECOND))
+    change.wait("ready")
+    list(cluster.servers(SECOND))
+    with ExitStack() as east:
+        with frozen([cluster.pid(f"agent-{it}") for it in tablets(cluster, "west", SECOND)]):
+            kill(servers(cluster, "west", SECOND))
+            change.do("switch")
+            stage.application(ledger.keyspace).run("INSERT INTO ledger (side, id) VALUES (1, 2)")
+            list(cluster.servers(MAIN))
+            east.enter_context(frozen(agents(cluster, "east") + servers(cluster, "east")))
+        equal(force(stage)["workflows"], [change.id], "the workflows")
+        change.wait("ready")
+        equal(stage.application(ledger.keyspace, west).rows("SELECT * FROM ledger ORDER BY side, id"), [(1, 1), (1, 2), (4, 1)], "the rows")
+        contains(consumer.read(cluster.routers[west]), f"the rows of {MAIN} are held back")
+    rejoin(cluster)
+    wait_until_whole(cluster, "west")
+    change.do("cancel")
+
+
 def add_coordinator_without_vote(cluster: Cluster) -> None:
     port = max(port_of(it["address"]) for it in cluster.vtctl("coordinator", "list")["members"]) + 10
     cluster.vtctl("coordinator", "add", f"{HOST}:{port}", "--no-vote", "--no-wait")

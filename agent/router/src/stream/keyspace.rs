@@ -13,6 +13,7 @@ mod rewrite;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::UNIX_EPOCH;
 
 use bytes::Bytes;
 use tokio::time::{Instant, sleep, timeout};
@@ -21,12 +22,14 @@ use vt_proto::routing::RoutingSnapshot;
 use vt_sql::ddl::NameCase;
 use vt_wire::binlog::stream::{Event, StreamReader};
 
-use self::column_switch::{Change, ColumnSwitch, Place, Verdict, decide};
+use self::column_switch::{
+    Change, ColumnSwitch, Place, Verdict, decide, given_up, is_overdue, unmatched,
+};
 use self::granted::GrantedTables;
 use self::read_order::ReadOrder;
 use self::rewrite::Rewriter;
 pub use self::rewrite::file_name;
-use super::feed::{Feed, old_copy_in, switched};
+use super::feed::{Feed, old_copy_in};
 use super::fold::{Gtid, gtid_of};
 use super::log::{Log, LogRequest, Next};
 use super::serve::{RETRY_PAUSE, Streamer};
@@ -137,7 +140,7 @@ impl Merge<'_> {
                 break;
             };
             if verdict == Verdict::GiveUp(at) {
-                return Err(switched(Some(&head.gtid)).into());
+                return Err(given_up(&part.log.set, &head.gtid).into());
             }
             part.reader.take(&head.event).map_err(unreadable)?;
             let (gtid, has_checksums) = (head.gtid, part.reader.has_checksums());
@@ -148,6 +151,19 @@ impl Merge<'_> {
             self.rewriter.end(feed).map_err(unreadable)?;
             feed.have.add(gtid.0, gtid.1, gtid.1);
             (part.passed_switch, part.log.heard) = (Some(switch.change), Instant::now());
+        }
+        Ok(())
+    }
+
+    /// At the end of all logs. Without an error, the client would not know that rows wait behind a switch.
+    fn end(&self) -> Result<(), Stop> {
+        let now_us = UNIX_EPOCH.elapsed().unwrap_or_default().as_micros() as u64;
+        for (set, part) in &self.parts {
+            if let Some((_, head, _)) = &part.held
+                && is_overdue(head.time_us, now_us)
+            {
+                return Err(unmatched(set, &head.gtid).into());
+            }
         }
         Ok(())
     }
@@ -204,7 +220,7 @@ impl Streamer<'_> {
                 .values_mut()
                 .filter_map(|it| Some((it.turn(read_order)?, it)));
             let Some((_, part)) = waiting.min_by_key(|it| it.0) else {
-                return Ok(());
+                return merge.end();
             };
             let outcome = match part.head.take() {
                 None => self.read_between(part, read_order, rewriter, feed).await,

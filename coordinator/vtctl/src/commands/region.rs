@@ -257,7 +257,8 @@ fn preview_text(preview: &LossPreview) -> String {
     }
     for id in &preview.workflows {
         text += &format!(
-            "\nWorkflow {id} may have copied rows that are lost: cancel it, or compare its copy before it switches."
+            "\nWorkflow {id} may have copied rows that are lost: cancel it, or compare its copy. If the standbys lack the switch \
+             of a schema change, it is taken back in all shards."
         );
     }
     text + "\nA schema change after these times may be lost in some shards, and kept in others."

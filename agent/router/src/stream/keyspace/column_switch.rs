@@ -3,8 +3,17 @@
 //! Replica sets switch one by one. A client must get all rows with the old columns, then the ALTER TABLE, and then the
 //! rows with the new ones. So the log of each replica set waits at its switch until the others have reached theirs.
 
+use vt_proto::gtid::GtidSet;
+use vt_proto::ids::ReplicaSetName;
+
+use crate::error::RouterError;
+use crate::stream::fold::Gtid;
+
 /// How far the other logs are read for their switches. One that has not switched by then may never do so.
 const WAIT_US_MAX: u64 = 600_000_000;
+/// The replica sets normally switch within this time of each other.
+const USUAL_WAIT_US: u64 = 3_000_000;
+const IF_TAKEN_BACK: &str = "If it was taken back, begin with a new snapshot";
 
 /// A workflow's id, and its ALTER TABLE in one direction.
 pub type Change = (u64, String);
@@ -54,6 +63,34 @@ pub fn decide(places: &[Place<'_>]) -> Option<Verdict> {
         it.waits_at.is_some() || it.next_us.is_some_and(|it| it > time_us + WAIT_US_MAX)
     };
     places.iter().all(is_beyond).then_some(Verdict::GiveUp(*at))
+}
+
+/// Whether the other replica sets should have switched by now. Until then the missing rows are no more than a lag.
+pub fn is_overdue(switch_us: u64, now_us: u64) -> bool {
+    now_us.saturating_sub(switch_us) > USUAL_WAIT_US
+}
+
+/// The error for a client that stops at the end of the logs. It must not skip the switch, which may yet be matched.
+pub fn unmatched(set: &ReplicaSetName, transaction: &Gtid) -> RouterError {
+    RouterError::Stream(format!(
+        "the rows of {set} are held back from transaction {} on, which switched a table's columns there but not on another \
+         replica set. Connect again when `vtctl workflow list` shows it switched. {IF_TAKEN_BACK}",
+        text_of(transaction)
+    ))
+}
+
+pub fn given_up(set: &ReplicaSetName, transaction: &Gtid) -> RouterError {
+    RouterError::Stream(format!(
+        "a workflow switched tables to other schemas or definitions in transaction {}, on {set} but not on another replica \
+         set. You have no later row of {set}. See `vtctl workflow list --all`. {IF_TAKEN_BACK}",
+        text_of(transaction)
+    ))
+}
+
+fn text_of((source, number): &Gtid) -> GtidSet {
+    let mut gtid = GtidSet::new();
+    gtid.add(source.clone(), *number, *number);
+    gtid
 }
 
 #[cfg(test)]
