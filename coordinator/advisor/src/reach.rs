@@ -62,6 +62,17 @@ fn routed_call(sql: &[u8], sharded: &Sharded<'_>) -> Option<Result<Vec<u8>, Refu
     )
 }
 
+/// The refusal of a DO, or of a SET of a system variable, that has a subquery over a table.
+fn subquery_problem(sql: &[u8], kind: &Kind) -> Option<Refusal> {
+    let options = LexOptions::default();
+    let tokens = Vec::from_iter(Lexer::new(sql, &options).filter(|it| !it.kind.is_trivia()));
+    let is = |at: usize, word: &[u8]| tokens[at].span.of(sql).eq_ignore_ascii_case(word);
+    let query = (0..tokens.len()).find(|at| is(*at, b"SELECT"))?;
+    let reads_table = (query..tokens.len() - 1).any(|at| is(at, b"FROM") && !is(at + 1, b"DUAL"));
+    let sets_user_variable = *kind != Kind::Do && tokens.get(1)?.kind == TokenKind::UserVariable;
+    Refusal::of_subquery_in(kind).filter(|_| reads_table && !sets_user_variable)
+}
+
 impl Reach {
     pub fn of(statement: &Statement, sharded: &Sharded<'_>) -> Self {
         let (sql, options) = (statement.sql.as_bytes(), LexOptions::default());
@@ -85,6 +96,7 @@ impl Reach {
             Kind::Ddl | Kind::Maintenance => {
                 Definition::read(sql, &options, &schema.keyspace, &sharded.vschema).map(drop)
             }
+            Kind::Do | Kind::Set(_) => subquery_problem(sql, &kind).map_or(Ok(()), Err),
             _ => Refusal::of_kind(&kind).map_or(Ok(()), Err),
         };
         reach.refusal = outcome.err().map(|it| it.to_string());

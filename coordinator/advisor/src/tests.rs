@@ -179,6 +179,9 @@ fn a_check_reports_refused_statements_and_programs_that_would_miss_rows() {
         "orders": {"column_vindexes": [{"column": "buyer", "name": "hash"}]}}}"#;
     let more = [
         (3, "CALL refund(C)"),
+        (2, "DO (SELECT MAX(id) FROM orders)"),
+        (2, "DO (SELECT NOW() FROM DUAL)"),
+        (2, "SET @last = (SELECT MAX(id) FROM orders)"),
         (1, "INSERT INTO orders (buyer, state) VALUES (NULL, 7)"),
         (1, "SELECT * FROM blog.posts"),
     ];
@@ -189,6 +192,7 @@ fn a_check_reports_refused_statements_and_programs_that_would_miss_rows() {
         texts(&report.refused),
         [
             "CALL refund(?)",
+            "DO(SELECT MAX(id)FROM orders)",
             "INSERT INTO orders(buyer,state)VALUES(NULL,?)"
         ]
     );

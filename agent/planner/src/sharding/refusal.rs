@@ -129,6 +129,18 @@ impl Refusal {
         Some(Refusal::Construct(what.to_owned()))
     }
 
+    /// For the kinds of statement that work over shards unless they have a subquery that reads a table.
+    pub fn of_subquery_in(kind: &Kind) -> Option<Self> {
+        let what = match kind {
+            Kind::Do => "DO with a subquery; use SELECT",
+            Kind::Set(_) => {
+                "SET of a system variable to a subquery; assign the subquery to a user variable first"
+            }
+            _ => return None,
+        };
+        Some(Refusal::Construct(what.to_owned()))
+    }
+
     /// Whether this is the error of a key. Applications parse those, so their text must be exactly MySQL's.
     pub fn is_mysqls(&self) -> bool {
         matches!(

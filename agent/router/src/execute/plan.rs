@@ -80,17 +80,12 @@ pub(super) fn first_word(sql: &[u8], lex: &LexOptions) -> String {
 
 /// The error text for a statement that is unsupported over shards, with an alternative.
 fn unsupported(kind: &Kind, word: &str) -> String {
-    if let Some(Refusal::Construct(what)) =
-        Refusal::of_kind(kind).filter(|_| *kind != Kind::LockTables)
-    {
+    let of_kind = Refusal::of_kind(kind).filter(|_| *kind != Kind::LockTables);
+    if let Some(Refusal::Construct(what)) = of_kind.or_else(|| Refusal::of_subquery_in(kind)) {
         return what;
     }
     let on_one_shard = "choose a shard with USE `keyspace:-80`, and send it there";
     let what = match kind {
-        Kind::Do => "DO with a subquery; use SELECT",
-        Kind::Set(_) => {
-            "SET of a system variable to a subquery; assign the subquery to a user variable first"
-        }
         Kind::LoadData { .. }
         | Kind::LockTables
         | Kind::Prepare { .. }

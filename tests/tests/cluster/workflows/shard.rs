@@ -68,10 +68,9 @@ pub async fn keys_are_suggested(shop: &Shop<'_>) -> anyhow::Result<()> {
                     (987_654_321,),
                 )
                 .await?;
-            fails(
-                session.query_drop("CALL refund('private')").await,
-                &["does not exist"],
-            )?;
+            session
+                .query_drop("DO (SELECT COUNT(*) FROM item WHERE note = 'private')")
+                .await?;
         }
         Ok(())
     };
@@ -95,7 +94,7 @@ pub async fn keys_are_suggested(shop: &Shop<'_>) -> anyhow::Result<()> {
         "{best}"
     );
     ensure!(
-        best["report"]["refused"][0]["text"] == "CALL refund(?)",
+        best["report"]["refused"][0]["text"] == "DO(SELECT COUNT(*)FROM item WHERE note=?)",
         "{best}"
     );
     shard(shop, &best["vschema"], "--dry-run").await?;
