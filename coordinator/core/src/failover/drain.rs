@@ -67,7 +67,7 @@ pub fn alarm(situation: &Situation<'_>, primary: &TabletAlias) -> Option<String>
     let is_fit = reasons.len() < situation.record().ackers.len();
     Some(if is_fit {
         format!(
-            "{primary} is {why} and will switch over soon: the last switchover was taken back a moment ago"
+            "{primary} is {why} and will switch over soon: its replica set has only just changed"
         )
     } else {
         format!(

@@ -70,7 +70,7 @@ pub(super) fn look(sight: ClusterView<'_>, set: &ReplicaSet, about: &mut About<'
         if let Some(why) = blocked {
             about.warn(
                 Id::Blocked,
-                format!("{name} is blocked: {why}"),
+                format!("{name} has a primary, but a change is blocked: {why}"),
                 explained(),
             );
         }
