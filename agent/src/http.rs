@@ -14,7 +14,7 @@ use tokio::{net::TcpListener, sync::watch};
 use tokio_util::sync::CancellationToken;
 use vt_proto::{
     report::{MysqldState, Report},
-    routing::RoutingSnapshot,
+    routing::{RoutingSnapshot, Writers},
 };
 use vt_tls::listen::{Incoming, Limits};
 
@@ -131,7 +131,7 @@ async fn throttle(
         Some(_) if !*pages.coordinator.borrow() => {
             Some("no coordinator answers, so the lag is not known".to_owned())
         }
-        Some(keyspace) => snapshot.reason_to_throttle(keyspace),
+        Some(keyspace) => snapshot.reason_to_throttle(keyspace, Writers::BatchJobs),
     };
     match reason {
         Some(reason) => (StatusCode::TOO_MANY_REQUESTS, reason + "\n"),

@@ -11,6 +11,7 @@ mod load;
 
 pub use delta::{DeltaError, RoutingDelta, RoutingUpdate};
 pub use handover::Handover;
+pub use load::Writers;
 
 use crate::{
     epoch::{Epoch, Revision},

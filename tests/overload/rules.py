@@ -3,8 +3,9 @@
 import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack
 
-from movement.cluster import USER
+from movement.cluster import SECOND, USER, frozen, kill
 from movement.expect import contains, equal, expect, fails, until
 from movement.session import Session
 from movement.stage import Stage, scenario
@@ -196,3 +197,42 @@ def a_background_user_waits_for_the_replicas(stage: Stage) -> None:
         equal(job.stop(30).messages, {}, "the errors of the job")
     expect(cluster.vtctl("queries", "rules")["rules"][0]["affected"], "the job has never waited")
     print(f"    the highest lag while 1.5 million rows were deleted: {max(lags)} ms")
+
+
+@scenario(25)
+def flow_control_holds_only_what_may_write_and_only_for_lag(stage: Stage) -> None:
+    shop, cluster = Shop(stage, is_sharded=True), stage.cluster
+    other = Shop(stage)
+    shop.rule("keyspace", "set", shop.name, "--flow-control")
+    read, write = "SELECT amount FROM stock WHERE id = 1", "UPDATE stock SET amount = amount + 1 WHERE id = 1"
+
+    def run(role: str, *statements: str) -> None:
+        with Session(**shop.address(role=role, read_timeout=20)) as session:
+            session.run(*statements)
+
+    def held() -> int:
+        return sum("Held back for the replicas" in it for it in shop.session.rows("SHOW PROCESSLIST"))
+
+    beginnings = ((), ("BEGIN",), ("BEGIN", "SAVEPOINT a"), ("BEGIN", "SET @a = 1"), ("SET @a = 1", "BEGIN"))
+    list(cluster.servers())
+    with ThreadPoolExecutor(len(beginnings)) as pool, cluster.admin(cluster.replicas()[0]) as blocker:
+        blocker.run(f"LOCK TABLES {other.name}.stock READ")
+        other.session.run(write)
+        until("a replica lags", lambda: shop.page(f"/throttle/{shop.name}")[0] == 429)
+        run("", read, "SHOW TABLES", f"EXPLAIN {read}", "START TRANSACTION READ ONLY", read, "COMMIT")
+        run("@replica", "BEGIN", read, "COMMIT", "SET autocommit = 0", read)
+        writers = [pool.submit(run, "", *it, write, "COMMIT") for it in beginnings]
+        until("all writers wait", lambda: held() == len(writers))
+        blocker.run("UNLOCK TABLES")
+        for writer in writers:
+            writer.result()
+    equal(shop.session.value(read), len(beginnings), "the writes")
+
+    # The last tablet of the second replica set cannot open, because it has no acker. Row 1 is on the first replica set.
+    with ExitStack() as lost:
+        for alias in (cluster.replicas(SECOND)[0], cluster.primary(SECOND)):
+            lost.enter_context(frozen([cluster.pid(f"agent-{alias}")]))
+            kill([int((cluster.local / "data" / alias / "mysqld.pid").read_text())])
+            until("it is no acker", lambda alias=alias: alias not in cluster.vtctl("replica-set", "show", SECOND)["ackers"], pause=0.5)
+        until("the second replica set has no primary", lambda: "changing" in shop.page(f"/throttle/{shop.name}")[1], pause=0.2)
+        run("", write)

@@ -10,6 +10,14 @@ use crate::{
 /// Batch jobs wait from this lag on. It is one of the steps at which routers hear of a change.
 const THROTTLE_LAG_MS: u64 = 500;
 
+/// Whose writes may have to wait.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Writers {
+    BatchJobs,
+    /// With flow control. They do not wait for a failover, which would spread one replica set's outage to all shards.
+    All,
+}
+
 impl ReplicaSetRoute {
     pub fn load_of(&self, server: &Endpoint) -> ServerLoad {
         let primary = self.primary.iter().map(|(alias, mysql)| (alias, mysql));
@@ -20,20 +28,25 @@ impl ReplicaSetRoute {
         busy.map_or(ServerLoad::Normal, |it| it.load())
     }
 
-    fn reason_to_throttle(&self, is_standby: impl Fn(&TabletAlias) -> bool) -> Option<String> {
+    fn reason_to_throttle(
+        &self,
+        writers: Writers,
+        is_set_aside: impl Fn(&TabletAlias) -> bool,
+    ) -> Option<String> {
         let name = &self.name;
         let serving = self
             .primary
             .as_ref()
             .filter(|_| self.state == ServingState::Serving);
         let Some((_, primary)) = serving else {
-            return Some(format!("the primary of {name} is changing"));
+            return (writers == Writers::BatchJobs)
+                .then(|| format!("the primary of {name} is changing"));
         };
         if self.load_of(primary) != ServerLoad::Normal {
             return Some(format!("the primary of {name} is overloaded"));
         }
-        // A replica that does not replicate gains nothing from waiting, and no failover waits for an rdonly or a standby.
-        let mut replicas = self.replicas.iter().filter(|it| !is_standby(&it.alias));
+        // A replica that does not replicate gains nothing from waiting, and a failover avoids an rdonly and those set aside.
+        let mut replicas = self.replicas.iter().filter(|it| !is_set_aside(&it.alias));
         let behind = replicas.find(|it| {
             it.healthy && it.kind == TabletKind::Replica && it.lag_ms >= Some(THROTTLE_LAG_MS)
         })?;
@@ -42,14 +55,16 @@ impl ReplicaSetRoute {
 }
 
 impl RoutingSnapshot {
-    /// Why a batch job should not write to this keyspace now. `None` if it may.
-    pub fn reason_to_throttle(&self, keyspace: &KeyspaceRoute) -> Option<String> {
-        let is_standby =
-            |it: &TabletAlias| self.cell_policy(it.cell()).is_some_and(|it| it.is_excluded);
+    /// Why they should not write to this keyspace now. `None` if they may.
+    pub fn reason_to_throttle(&self, keyspace: &KeyspaceRoute, writers: Writers) -> Option<String> {
+        let is_set_aside = |it: &TabletAlias| {
+            self.cell_policy(it.cell())
+                .is_some_and(|it| it.is_excluded || it.is_drained)
+        };
         let mut shards = keyspace.shards.iter();
         shards.find_map(|it| {
             self.replica_set(&it.replica_set)?
-                .reason_to_throttle(is_standby)
+                .reason_to_throttle(writers, is_set_aside)
         })
     }
 }
@@ -107,12 +122,19 @@ mod tests {
         ] {
             assert_eq!(
                 set(kind, lag_ms, busy)
-                    .reason_to_throttle(|_| false)
+                    .reason_to_throttle(Writers::All, |_| false)
                     .as_deref(),
                 reason
             );
         }
-        let standby = set(TabletKind::Replica, Some(9_000), "a-2");
-        assert_eq!(standby.reason_to_throttle(|_| true), None);
+        let mut lagging = set(TabletKind::Replica, Some(9_000), "a-2");
+        assert_eq!(lagging.reason_to_throttle(Writers::All, |_| true), None);
+        lagging.primary = None;
+        let reasons =
+            [Writers::BatchJobs, Writers::All].map(|it| lagging.reason_to_throttle(it, |_| false));
+        assert_eq!(
+            reasons,
+            [Some("the primary of main is changing".to_owned()), None]
+        );
     }
 }

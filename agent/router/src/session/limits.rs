@@ -4,17 +4,18 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
 use vt_proto::query_rule::{Action, QueryRule};
+use vt_proto::routing::Writers;
 use vt_sql::{Kind, Traits};
 
 use super::{End, Session, Unanswered};
-use crate::analysis::Analysis;
+use crate::analysis::{Analysis, analyse};
 use crate::backend::Savepoint;
 use crate::backend::settle::release_diagnostics;
 use crate::error::{OverloadError, RouterError};
 use crate::observe::digests::{DigestId, DigestSample};
 use crate::overload::rules::{Subject, is_in_force};
 use crate::overload::work::Sort;
-use crate::state::State;
+use crate::state::{Role, State};
 use crate::users::Needs;
 
 /// How long a background user's write waits for the replicas.
@@ -148,9 +149,14 @@ pub(super) async fn apply_rules(
 ) -> Result<(), Unanswered> {
     let state = &session.state;
     let subject = statement.subject(state);
+    // An exempt statement that opens a transaction waits for the replicas, because no later one of it can.
+    let may_open =
+        statement.sort == Sort::Begin || session.postponed.is_some() && statement.sort != Sort::End;
+    let applies =
+        |it: &QueryRule| !statement.is_exempt() || may_open && it.action == Action::Background;
     let met = rules_of(state)
         .iter()
-        .filter(|it| !statement.is_exempt() && subject.meets(it));
+        .filter(|it| applies(it) && subject.meets(it));
     let mut rules = Vec::from_iter(met.cloned());
     if rules.is_empty() {
         return Ok(());
@@ -212,6 +218,25 @@ async fn take_turn(session: &mut Session, rule: &QueryRule) -> Result<(), Unansw
     Ok(())
 }
 
+/// Whether a statement outside a transaction may write, or opens a transaction that may.
+fn leads_to_writes(session: &Session, sql: &[u8]) -> bool {
+    let state = &session.state;
+    let Ok(analysis) = analyse(sql, &state.common.lex) else {
+        return true;
+    };
+    if matches!(state.role(), Role::Replica | Role::Rdonly) {
+        return analysis.may_write;
+    }
+    let is_read_only = session.transaction.may_begin_read_only(state);
+    let opens_for_writes = match (&analysis.first.kind, session.postponed) {
+        (Kind::Kill(_), _) => false,
+        (_, Some(begin)) => !begin.is_read_only,
+        (Kind::Begin(begin), None) => !begin.read_only && !is_read_only,
+        (_, None) => !state.is_autocommit() && !is_read_only,
+    };
+    opens_for_writes || analysis.may_write || analysis.traits.contains(Traits::STORED_FUNCTION)
+}
+
 async fn wait_for_replicas(
     session: &mut Session,
     rule: &QueryRule,
@@ -224,6 +249,10 @@ async fn wait_for_replicas(
     }
     let keyspaces = Vec::from_iter(statement.subject(state).keyspaces().map(str::to_owned));
     let topology = session.worker.topology.clone();
+    let writers = match rule.user {
+        Some(_) => Writers::BatchJobs,
+        None => Writers::All,
+    };
     let reason = || {
         let snapshot = topology.load();
         snapshot
@@ -232,9 +261,12 @@ async fn wait_for_replicas(
             .find(|it| it.id == rule.id && is_in_force(it))?;
         keyspaces
             .iter()
-            .find_map(|it| snapshot.reason_to_throttle(snapshot.keyspace(it)?))
+            .find_map(|it| snapshot.reason_to_throttle(snapshot.keyspace(it)?, writers))
     };
-    if reason().is_none() || !session.shared.overload.rules.count(rule) {
+    if reason().is_none()
+        || !leads_to_writes(session, statement.sql)
+        || !session.shared.overload.rules.count(rule)
+    {
         return Ok(());
     }
     let began = Instant::now();

@@ -21,7 +21,7 @@ use crate::state::{Role, State};
 /// A BEGIN that the client believes to have run.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Postponed {
-    is_read_only: bool,
+    pub is_read_only: bool,
 }
 
 /// Whether a transaction may have to wait before it begins.

@@ -91,7 +91,7 @@ Examples:
         /// Roll back a transaction whose client sends nothing for this time. 0 removes the timeout
         #[arg(long, group = "setting", value_name = "TIME", value_parser = when::timeout)]
         idle_transaction_timeout: Option<u64>,
-        /// Make writes wait before they begin while a replica lags by 500 ms or more. --flow-control=false ends that
+        /// Make writes and transactions wait before they begin while a replica lags by 500 ms or more. --flow-control=false ends that
         #[arg(long, group = "setting", value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
         flow_control: Option<bool>,
     },
