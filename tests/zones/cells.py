@@ -202,9 +202,12 @@ def reads_spill_over_to_another_cell_and_leave_a_drained_one(stage: Stage) -> No
     near, far = selects(cluster, replicas)
     print(f"    60 clients in one cell: {near} reads there, {far} in another")
     expect(near > far > near / 4, "the reads were not shared")
+    bound = stage.enter_context(cluster.application(f"{keyspace}@replica", replicas[0]))
+    bound.run("SET @kept = 7")
     cluster.vtctl("cell", "drain", replicas[0][0])
     stage.callback(cluster.vtctl, "cell", "undrain", replicas[0][0])
     until("the router knows of the drain", lambda: router_status(cluster, replicas[0]) == 503)
+    equal(bound.value("SELECT @kept"), 7, "the variable of a session in the drained cell")
     read(5)
     equal(selects(cluster, replicas), [near, far + 5], "the reads after the drain")
 

@@ -12,11 +12,13 @@ mod timer;
 pub mod variables;
 mod written;
 
+use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::Arc;
 
 use vt_proto::atomic_commit::Xid;
+use vt_proto::ids::ReplicaSetName;
 use vt_proto::routing::RoutingSnapshot;
 use vt_proto::topology::Endpoint;
 use vt_proto::user::User;
@@ -152,10 +154,9 @@ pub struct State {
     pub place: Option<Rc<ServerPlace>>,
     /// The most recently used server routes, cached for statements whose plan names a shard.
     pub aimed: Vec<Rc<ServerPlace>>,
-    /// The replica that answered the session's last replica read.
-    pub replica: Option<Endpoint>,
-    /// That replica is in another cell because those in the router's own were busy.
-    pub has_spilled: std::cell::Cell<bool>,
+    /// The replica that the session last read from in each replica set, and whether that is in another cell because those
+    /// in the router's own were busy. Forks share it.
+    pub replicas: Rc<RefCell<BTreeMap<ReplicaSetName, (Endpoint, bool)>>>,
     /// The pool of the future primary, in which a connection was opened for this session before a switchover.
     pub successor: Option<Rc<Bucket>>,
     /// The timer of the running statement, if it has a time limit.
@@ -201,8 +202,7 @@ impl State {
             lease: None,
             place: None,
             aimed: Vec::new(),
-            replica: None,
-            has_spilled: false.into(),
+            replicas: Rc::default(),
             successor: None,
             timer: None,
             reads_keyspace_log: false,
@@ -241,6 +241,7 @@ impl State {
         let mut fork = Self::beside(self.id, &self.process);
         fork.user.clone_from(&self.user);
         fork.work = Rc::clone(&self.work);
+        fork.replicas = Rc::clone(&self.replicas);
         fork.follow(self);
         fork
     }

@@ -1,5 +1,6 @@
 //! Chooses the replica for a session's reads: the least loaded one, in the router's own cell unless that is much busier
-//! than another. The session stays on that replica while it is usable, so that its reads do not go back in time.
+//! than another. The session leaves a usable replica only for a nearer one that does not lag more, so that its reads
+//! do not go back in time.
 //!
 //! The caller decides which replicas are usable.
 
@@ -7,6 +8,8 @@ use vt_proto::{ids::CellName, routing::RoutingSnapshot, topology::Endpoint};
 
 /// A few statements at a time are no reason to pay for traffic between cells.
 const SPILL_MARGIN: usize = 2;
+/// Smaller lags come and go too quickly to be compared. It is one of the steps at which routers hear of a change.
+const CURRENT_BELOW_MS: u64 = 500;
 
 /// Where a replica is, seen from the router. The best comes first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -57,9 +60,18 @@ pub struct Candidate<'a> {
     pub distance: Distance,
     /// How many statements this router thread has running on the replica or waiting for a connection to it.
     pub load: usize,
+    pub lag_ms: Option<u64>,
 }
 
-#[derive(Debug, Clone, Copy)]
+impl Candidate<'_> {
+    /// One whose lag is unknown may be behind any other.
+    fn is_as_current_as(&self, other: &Self) -> bool {
+        let allowed = other.lag_ms.unwrap_or(u64::MAX).max(CURRENT_BELOW_MS - 1);
+        self.lag_ms.unwrap_or(u64::MAX) <= allowed
+    }
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Choice<'a> {
     pub endpoint: &'a Endpoint,
     /// The session left the router's cell because of load. One that left because of a failure returns when it can.
@@ -67,16 +79,26 @@ pub struct Choice<'a> {
 }
 
 /// Chooses a replica for a session whose last choice was `kept`. Ties are broken by the session id.
+/// `is_bound`: the session would lose its variables or locks with its connection.
 pub fn choose<'a>(
-    candidates: &[Candidate<'a>],
+    mut candidates: Vec<Candidate<'a>>,
     kept: Option<Choice<'_>>,
     session: u64,
+    is_bound: bool,
 ) -> Option<Choice<'a>> {
+    let same = kept.and_then(|kept| {
+        candidates
+            .iter()
+            .copied()
+            .find(|it| it.endpoint == kept.endpoint)
+    });
+    candidates.retain(|it| same.is_none_or(|same| it.is_as_current_as(&same)));
     let rank = |it: &Candidate<'_>| (it.distance, it.load);
     let nearest = candidates.iter().map(rank).min()?;
-    if let Some(kept) = kept
-        && let Some(same) = candidates.iter().find(|it| it.endpoint == kept.endpoint)
-        && (same.distance == nearest.0 || kept.has_spilled && same.distance == Distance::OtherCell)
+    if let Some((kept, same)) = kept.zip(same)
+        && (is_bound
+            || same.distance == nearest.0
+            || kept.has_spilled && same.distance == Distance::OtherCell)
     {
         let endpoint = same.endpoint;
         return Some(Choice {
@@ -150,11 +172,44 @@ mod tests {
                 endpoint,
                 distance,
                 load,
+                lag_ms: Some(0),
             };
             let candidates = Vec::from_iter(endpoints.iter().zip(*given).map(candidate));
-            let chosen = choose(&candidates, kept.map(choice), *session);
+            let chosen = choose(candidates, kept.map(choice), *session, false);
             let expected = expected.map(choice).map(parts);
             assert_eq!(chosen.map(parts), expected, "{given:?} {kept:?} {session}");
+        }
+    }
+
+    #[test]
+    fn a_session_does_not_leave_for_a_replica_that_lags_more_or_with_its_variables() {
+        let [old, near] = ["old", "near"].map(|host| Endpoint {
+            host: host.to_owned(),
+            port: 3306,
+        });
+        let kept = Choice {
+            endpoint: &old,
+            has_spilled: false,
+        };
+        for (old_lag, near_lag, is_bound, expected) in [
+            (Some(0), Some(499), false, &near),
+            (Some(0), Some(500), false, &old),
+            (Some(0), None, false, &old),
+            (Some(9_000), Some(5_000), false, &near),
+            (None, Some(5_000), false, &near),
+            (Some(0), Some(0), true, &old),
+        ] {
+            for distance in [Other, Far, Drained] {
+                let candidates = [(&old, distance, old_lag), (&near, Own, near_lag)];
+                let candidates = candidates.map(|(endpoint, distance, lag_ms)| Candidate {
+                    endpoint,
+                    distance,
+                    load: 0,
+                    lag_ms,
+                });
+                let chosen = choose(candidates.into(), Some(kept), 0, is_bound).unwrap();
+                assert_eq!(chosen.endpoint, expected, "{candidates:?} {is_bound}");
+            }
         }
     }
 }

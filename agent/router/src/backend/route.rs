@@ -169,9 +169,6 @@ fn keyspace_of<'a>(
 
 /// Caches the chosen server for the session's next statements with the same target and tablet role.
 fn remember(state: &mut State, request: &Request, place: &Rc<ServerPlace>) {
-    if place.kind.is_some() && state.replica.as_ref() != Some(place.endpoint()) {
-        state.replica = Some(place.endpoint().clone());
-    }
     if request.target.is_some() {
         if state.aimed.len() >= AIMED_MAX {
             state.aimed.remove(0);
@@ -398,14 +395,21 @@ fn replica(
             endpoint: &replica.mysql,
             distance: Distance::between(&snapshot, worker.cell.as_ref(), replica.alias.cell()),
             load: worker.pool.load(&replica.mysql),
+            lag_ms: replica.lag_ms,
         })
         .collect();
-    let kept = state.replica.as_ref().map(|endpoint| Choice {
+    let mut chosen = state.replicas.borrow_mut();
+    let kept = chosen.get(&set.name).map(|(endpoint, has_spilled)| Choice {
         endpoint,
-        has_spilled: state.has_spilled.get(),
+        has_spilled: *has_spilled,
     });
-    let choice = choose(&fit, kept, state.id)?;
-    state.has_spilled.set(choice.has_spilled);
+    let choice = choose(fit, kept, state.id, state.is_bound())?;
+    if kept != Some(choice) {
+        chosen.insert(
+            set.name.clone(),
+            (choice.endpoint.clone(), choice.has_spilled),
+        );
+    }
     Some(Server {
         endpoint: choice.endpoint.clone(),
         purpose: Purpose::Read,

@@ -219,10 +219,6 @@ impl Transaction {
         if let Some(lease) = &mut own.lease {
             lease.connection.answered = 0;
         }
-        if moved.replica.is_some() {
-            own.replica = moved.replica.take();
-            own.has_spilled.set(moved.has_spilled.get());
-        }
         own.pins.diagnostics = false;
         own.may_have_ended = false;
         Ok(())

@@ -311,15 +311,21 @@ async fn a_session_prefers_a_replica_in_its_own_cell_unless_it_lags() {
         assert_eq!(read(&mut app).await.1, pair.replica.port, "{lag_ms:?}");
     }
     publish(5, Some(1_000));
+    assert_eq!(
+        read(&mut app).await.1,
+        pair.replica.port,
+        "its reads would go back in time"
+    );
+    publish(6, Some(400));
     assert_eq!(read(&mut app).await.1, other.port, "it comes back");
     // A session may set a higher or lower lag limit than the router's.
     const LAG: &str = "SELECT @@vitrail_replica_lag_max_ms";
     let shown: Option<u64> = app.query_first(LAG).await.unwrap();
     assert_eq!(shown, Some(1_000));
     for (limit, port) in [
-        ("999", pair.replica.port),
-        ("1000", other.port),
-        ("999", pair.replica.port),
+        ("399", pair.replica.port),
+        ("400", other.port),
+        ("399", pair.replica.port),
         ("DEFAULT", other.port),
     ] {
         app.query_drop(format!("SET vitrail_replica_lag_max_ms = {limit}"))
@@ -327,7 +333,7 @@ async fn a_session_prefers_a_replica_in_its_own_cell_unless_it_lags() {
             .unwrap();
         assert_eq!(read(&mut app).await.1, port, "{limit}");
     }
-    app.query_drop("SET @@session.vitrail_replica_lag_max_ms = 999")
+    app.query_drop("SET @@session.vitrail_replica_lag_max_ms = 399")
         .await
         .unwrap();
     app.reset().await.unwrap();

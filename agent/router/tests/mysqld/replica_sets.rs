@@ -5,9 +5,10 @@ use std::sync::Arc;
 use mysql_async::Conn;
 use mysql_async::prelude::Queryable;
 use vt_proto::keyrange::KeyRange;
+use vt_proto::routing::ServingState::Serving;
 use vt_proto::routing::{KeyspaceRoute, ShardRoute};
 
-use crate::server::{Mysqld, TestRouter, code};
+use crate::server::{Mysqld, TestRouter, code, snapshot};
 
 async fn run(session: &mut Conn, statements: &[&str]) {
     for sql in statements {
@@ -253,4 +254,38 @@ async fn definitions_stay_in_one_keyspace(router: &TestRouter) {
         "DROP TABLE spread.copy",
     ];
     run(&mut nowhere, &qualified).await;
+}
+
+#[tokio::test]
+async fn a_session_keeps_its_replica_while_it_reads_from_another_replica_set() {
+    let (first, second) = tokio::join!(Mysqld::start(), Mysqld::start());
+    for server in [&first, &second] {
+        run(&mut server.admin().await, &["CREATE DATABASE stock"]).await;
+    }
+    let router = TestRouter::start(&first, |_| {});
+    let replicas = [first.endpoint(), second.endpoint()];
+    let mut routes = snapshot(2, 1, Serving, Some(first.endpoint()), &replicas);
+    assert!(router.topology.publish(routes.clone()));
+    let mut app = connect(&router, "shop@replica").await;
+    let kept: Option<u16> = app.query_first("SELECT @@port").await.unwrap();
+
+    // The only replica of the second replica set is the server that the session has not chosen.
+    let (mut set, mut stock) = (
+        (*routes.replica_sets[0]).clone(),
+        (*routes.keyspaces[0]).clone(),
+    );
+    set.name = "rs1".parse().unwrap();
+    set.replicas.retain(|it| Some(it.mysql.port) != kept);
+    stock.name = "stock".parse().unwrap();
+    stock.shards[0].schema = "stock".to_owned();
+    stock.shards[0].replica_set = set.name.clone();
+    routes.replica_sets.push(set.into());
+    routes.keyspaces.push(stock.into());
+    routes.version.revision.0 += 1;
+    assert!(router.topology.publish(routes));
+
+    run(&mut app, &["USE `stock@replica`"]).await;
+    assert_ne!(app.query_first("SELECT @@port").await.unwrap(), kept);
+    run(&mut app, &["USE `shop@replica`"]).await;
+    assert_eq!(app.query_first("SELECT @@port").await.unwrap(), kept);
 }
