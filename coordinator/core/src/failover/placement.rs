@@ -31,6 +31,13 @@ pub fn region_of<'a>(state: &'a State, alias: &TabletAlias) -> &'a str {
     policy(state, alias).map_or("", |it| &it.region)
 }
 
+/// Whether the tablet is in a region whose cells are all excluded.
+pub fn is_in_standby_region(state: &State, alias: &TabletAlias) -> bool {
+    let region = region_of(state, alias);
+    let mut cells = state.cell_policies.values().map(|it| &it.value);
+    !region.is_empty() && cells.all(|it| it.region != region || it.is_excluded)
+}
+
 /// False for all tablets of a replica set that prefers no cell.
 pub fn is_in_preferred_cell(situation: &Situation<'_>, alias: &TabletAlias) -> bool {
     let preferred = situation

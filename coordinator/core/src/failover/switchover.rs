@@ -133,6 +133,13 @@ fn well(
         Some(Departure::CellDrained) => {
             return refuse("its cell is drained; run `vtctl cell undrain` first");
         }
+        Some(Departure::CellExcluded)
+            if placement::is_in_standby_region(situation.state, candidate) =>
+        {
+            return refuse(
+                "its region is a standby; only `vtctl region switchover` moves primaries there",
+            );
+        }
         Some(Departure::CellExcluded) => {
             return refuse("its cell is excluded; run `vtctl cell include` first");
         }

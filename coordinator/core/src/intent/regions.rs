@@ -6,13 +6,14 @@ use vt_proto::{
     epoch::Epoch,
     gtid::GtidSet,
     ids::{ReplicaSetName, TabletAlias},
+    report::ThreadState,
     topology::{CellPolicy, Phase, ReplicaSet, TabletKind},
     wire::{LossPreview, ReplicaSetLoss},
 };
 
 use super::{backups::LeaderView, cells, command, event, list, missing, refuse};
 use crate::{
-    failover::{forced, placement},
+    failover::{forced, placement, switchover::SWITCHOVER_LAG_MS},
     log::{
         command::{Change, Command, RecordKey, RecordValue},
         refusal::Refusal,
@@ -214,6 +215,7 @@ pub fn move_to(
     let how = if is_forced {
         "by force, and the last writes may be lost"
     } else {
+        check_can_finish(view, region)?;
         "by switchovers"
     };
     let (subject, message) = (
@@ -244,6 +246,47 @@ fn check_switchover(view: &LeaderView<'_>, region: &str) -> Result<(), Refusal> 
                 "replica set {} has {} running, promotable tablets in region {region}, which is too few for a primary and its ackers: start or add one there first",
                 set.name,
                 standbys.len()
+            ));
+        }
+    }
+    Ok(())
+}
+
+/// A move that stops halfway leaves a primary whose only ackers are far away and behind, and a failover would wait for them.
+fn check_can_finish(view: &LeaderView<'_>, region: &str) -> Result<(), Refusal> {
+    let (state, health, now) = (view.state, view.health, view.now);
+    for set in state.replica_sets.values().map(|it| &it.value) {
+        let Some(primary) =
+            forced::writer(set).filter(|it| placement::region_of(state, it) != region)
+        else {
+            continue;
+        };
+        let name = &set.name;
+        if health.answer(primary, now).is_none() {
+            return refuse(format!(
+                "{primary}, the primary of {name}, does not answer: wait for the failover or, if its region is lost, use `vtctl region failover`"
+            ));
+        }
+        let is_current = |alias: &&TabletAlias| {
+            let replication = health
+                .answer(alias, now)
+                .and_then(|it| it.replication.as_ref());
+            replication.is_some_and(|it| {
+                it.io == ThreadState::On
+                    && it.sql == ThreadState::On
+                    && it.lag_ms <= Some(SWITCHOVER_LAG_MS)
+            })
+        };
+        let (current, behind): (Vec<_>, Vec<_>) = standbys(view, set, region)
+            .into_iter()
+            .partition(is_current);
+        if !current
+            .iter()
+            .any(|it| placement::has_ackers(set.durability, &current, it))
+        {
+            return refuse(format!(
+                "replica set {name} cannot move yet, because these tablets lag by more than a second or do not replicate: {}; wait until they have caught up",
+                list(behind.into_iter())
             ));
         }
     }

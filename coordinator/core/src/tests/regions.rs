@@ -111,6 +111,35 @@ fn a_move_is_refused_for_an_unknown_region_for_too_few_standbys_and_by_force_whi
     }
 }
 
+#[test]
+fn a_planned_move_is_refused_if_it_would_stop_halfway() {
+    let to = |stage: &mut Stage, region| {
+        ask(stage, |view, id| {
+            regions::move_to(view, (region, false), id)
+        })
+    };
+    let mut stage = two_regions();
+    stage.replication(3).lag_ms = Some(1_001);
+    stage.everybody_reports();
+    let refusal = to(&mut stage, "west").unwrap_err();
+    assert!(refusal.contains("do not replicate: y-103;"), "{refusal}");
+
+    // Once it has begun, the command can be repeated to wait for it, and the way back is open.
+    stage.replication(3).lag_ms = Some(1_000);
+    stage.everybody_reports();
+    to(&mut stage, "west").unwrap();
+    stage.replication(3).lag_ms = Some(60_000);
+    stage.replication(1).lag_ms = Some(60_000);
+    stage.everybody_reports();
+    to(&mut stage, "west").unwrap();
+    to(&mut stage, "east").unwrap();
+
+    let mut stage = two_regions();
+    stage.pass(2_000, &EAST);
+    let refusal = to(&mut stage, "west").unwrap_err();
+    assert!(refusal.contains("use `vtctl region failover`"), "{refusal}");
+}
+
 /// The second standby has one transaction more, and stops later.
 fn forced() -> Stage {
     let mut stage = two_regions();
