@@ -137,8 +137,11 @@ pub async fn run(bed: &mut Testbed, rows: &[&Row], file: &Path) -> anyhow::Resul
     for row in rows {
         let (line, is_bed_lost) = play_row(bed, row).await;
         append(file, &line)?;
-        if is_bed_lost || !line.wrong.is_empty() || row.spoils_bed {
+        if is_bed_lost || !line.wrong.is_empty() {
             return Ok(false);
+        }
+        if row.spoils_bed {
+            break;
         }
     }
     Ok(true)
