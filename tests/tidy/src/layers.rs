@@ -44,8 +44,8 @@ pub const LAYERS: &[Layers] = &[
     Layers {
         source: "proto/tls/src",
         groups: &[
-            &["listen"],
             &["dial"],
+            &["listen"],
             &["live", "ticket"],
             &["files"],
             &["trust"],
