@@ -56,6 +56,7 @@ async fn dumps_named_locks_and_information_schema_work_with_keyspaces_on_several
     information_schema_knows_every_keyspace(&router).await;
     information_schema_gives_no_part_for_the_whole(&router).await;
     information_schema_answers_without_a_database(&router).await;
+    a_session_keeps_its_replica_in_each_replica_set(&first, &second).await;
 }
 
 async fn information_schema_answers_without_a_database(router: &TestRouter) {
@@ -256,13 +257,10 @@ async fn definitions_stay_in_one_keyspace(router: &TestRouter) {
     run(&mut nowhere, &qualified).await;
 }
 
-#[tokio::test]
-async fn a_session_keeps_its_replica_while_it_reads_from_another_replica_set() {
-    let (first, second) = tokio::join!(Mysqld::start(), Mysqld::start());
-    for server in [&first, &second] {
-        run(&mut server.admin().await, &["CREATE DATABASE stock"]).await;
-    }
-    let router = TestRouter::start(&first, |_| {});
+async fn a_session_keeps_its_replica_in_each_replica_set(first: &Mysqld, second: &Mysqld) {
+    // Either server may become the replica of `stock`.
+    run(&mut first.admin().await, &["CREATE DATABASE stock"]).await;
+    let router = TestRouter::start(first, |_| {});
     let replicas = [first.endpoint(), second.endpoint()];
     let mut routes = snapshot(2, 1, Serving, Some(first.endpoint()), &replicas);
     assert!(router.topology.publish(routes.clone()));
