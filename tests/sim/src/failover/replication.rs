@@ -317,8 +317,8 @@ impl World {
         connection: Option<u64>,
         transaction: Transaction,
     ) {
-        let is_broken = connection != self.connection_of(replica)
-            || !self.network.passes(node(replica), node(source));
+        let is_current = connection == self.connection_of(replica);
+        let is_broken = !is_current || !self.network.passes(node(replica), node(source));
         if is_broken && self.random.chance(50) {
             self.note(|| {
                 format!(
@@ -326,6 +326,10 @@ impl World {
                     transaction.gtid()
                 )
             });
+            // TCP loses data only together with its connection.
+            if is_current {
+                self.disconnect(replica);
+            }
             return;
         }
         let host_state = &mut self.hosts[source];

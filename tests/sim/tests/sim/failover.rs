@@ -127,6 +127,12 @@ fn no_acknowledged_write_is_lost_when_whole_cells_fail_or_are_drained_or_exclude
     SEEDS.hold(1, with(Focus::Cells));
 }
 
+/// With this seed, a short partition swallows the acknowledgements of the first write and of the row that follows it.
+#[test]
+fn a_restarted_primary_opens_although_a_partition_swallowed_its_first_acknowledgements() {
+    runs::hold([333_563_724], with(Focus::Cells));
+}
+
 /// Each seed takes one of the mixes of faults.
 #[test]
 fn no_acknowledged_write_is_lost_when_healthy_replica_sets_report_seldom() {
