@@ -301,9 +301,15 @@ fn answering(view: &View<'_>) -> NextStep {
     })
 }
 
-/// Restarts a stopped SQL thread. Every goal but an open primary needs it, so that the relay log is applied in advance.
+/// Keeps the SQL thread going. Every goal but an open primary needs it, so that the relay log is applied in advance.
 fn keep_applying(view: &View<'_>, server: &Server) -> Option<NextStep> {
     let channel = server.channel.as_ref()?;
+    // A former primary may still have source semi-sync on, and its applier would wait for acknowledgements for ever.
+    // Switching it off confirms all waiting commits, but on a read-only server none of them is a client's.
+    let has_unapplied = !server.executed.contains(&server.received);
+    if server.source_semi_sync && server.super_read_only && has_unapplied {
+        return Some(view.attempt(Action::DisableSourceSemiSync));
+    }
     if channel.sql != ThreadState::Off {
         return None;
     }

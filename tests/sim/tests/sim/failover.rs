@@ -133,6 +133,12 @@ fn a_restarted_primary_opens_although_a_partition_swallowed_its_first_acknowledg
     runs::hold([333_563_724], with(Focus::Cells));
 }
 
+/// With this seed, a former primary's agent dies before it switches source semi-sync off, and then the new primary dies.
+#[test]
+fn a_failover_right_after_a_switchover_does_not_wait_for_a_blocked_applier() {
+    runs::hold([520_427_915], with(Focus::Cells));
+}
+
 /// Each seed takes one of the mixes of faults.
 #[test]
 fn no_acknowledged_write_is_lost_when_healthy_replica_sets_report_seldom() {

@@ -1,6 +1,12 @@
-//! Tests under which goals the applier may wait for a client's lock.
+//! Tests what the applier may wait for under each goal: a client's lock, but never an acknowledgement.
 
-use super::*;
+use super::{
+    table::{
+        Expect::{Do, Rest},
+        check,
+    },
+    *,
+};
 use crate::locks::Applier;
 
 #[test]
@@ -26,4 +32,40 @@ fn the_applier_has_no_lock_wait_allowance_during_a_failover_or_switchover() {
     }
     let applier = Applier::of(Host::primary().server(), Some(&primary_goal()));
     assert_eq!(applier, Applier::Absent);
+}
+
+/// A former primary that replicates already, but whose agent died before it switched source semi-sync off.
+fn former_primary(goal: Goal) -> Host {
+    let mut host = Host::replica();
+    host.desired.goal = goal;
+    host.memory.io_stopped = Some((host.persisted.promised, host.observed.incarnation));
+    host.server().source_semi_sync = true;
+    host.server().received = set("A:1-10,B:1-6");
+    host.channel().io = ThreadState::Off;
+    host
+}
+
+#[test]
+fn source_semi_sync_is_switched_off_if_it_would_block_the_applier() {
+    for goal in [Goal::Revoke, primary_goal()] {
+        for sql in [ThreadState::Off, ThreadState::On] {
+            let mut host = former_primary(goal.clone());
+            host.memory.rotated = Some((host.desired.epoch, host.observed.incarnation));
+            host.channel().sql = sql;
+            let what = format!("{goal:?}, SQL thread {sql:?}");
+            check(&what, &Do(Action::DisableSourceSemiSync), &host);
+        }
+    }
+}
+
+/// Switching it off confirms every waiting commit to its client.
+#[test]
+fn source_semi_sync_stays_on_in_a_failover_if_a_clients_commit_could_be_waiting() {
+    let mut host = former_primary(Goal::Revoke);
+    host.server().super_read_only = false;
+    check("writable", &Rest, &host);
+
+    let mut host = former_primary(Goal::Revoke);
+    host.server().received = set("A:1-10,B:1-5");
+    check("nothing to apply", &Rest, &host);
 }
