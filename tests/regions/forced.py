@@ -109,6 +109,9 @@ def take_back(cluster: Cluster, ledger: Ledger, old_primary: str, stored: list[s
     rejoin(cluster)
     wait_until_whole(cluster, "west")
     ledger.check_all_servers(stored)
+    kept = [it for it in cluster.vtctl("lost", "list")["kept"] if it["tablet"] == old_primary]
+    kept = [it["directory"] for it in kept if datetime.fromisoformat(it["cut_at"]).timestamp() >= ledger.began]
+    equal(kept, [saved["directory"]], "the old primary's directories of lost transactions")
 
 
 def check_differing_shards(ledger: Ledger, router: str) -> None:

@@ -120,7 +120,7 @@ pub async fn rewind(
         TailSearch::Decided(rewind) => return Ok(rewind),
         TailSearch::Saved(tail, directory) => (tail, directory),
     };
-    dump_readable(binaries, &directory, tail.length_bytes()).await;
+    dump_readable(binaries, &directory).await;
     blocking(move || cut.carry_out(&tail, &directory)).await?
 }
 
@@ -186,6 +186,10 @@ impl Cut {
 
     /// Saves a copy of the transactions that are to be truncated, and returns the directory that holds it.
     fn keep(&self, tail: &Tail) -> Result<PathBuf, RewindError> {
+        // With a second copy they would be counted twice, and an operator might replay them twice.
+        if let Some(directory) = forced_move::saved_in(&self.layout.lost_dir(), &tail.gtids) {
+            return Ok(directory);
+        }
         let name = format!("{}-{}", self.epoch, tail.server_uuid);
         let directory = self.layout.lost_dir().join(name);
         fs::create_dir_all(&directory).map_err(RewindError::io("cannot create", &directory))?;
@@ -320,10 +324,11 @@ pub fn server_uuid(mysql_dir: &Path) -> Result<Option<String>, RewindError> {
 
 /// Decodes the rows of the truncated transactions for the operator, completely or not at all. If `mysqlbinlog` is
 /// missing or fails, only the binary copy remains.
-async fn dump_readable(binaries: &Binaries, directory: &Path, length_bytes: u64) {
+async fn dump_readable(binaries: &Binaries, directory: &Path) {
     let Some(program) = binaries.beside("mysqlbinlog") else {
         return;
     };
+    let length_bytes = fs::metadata(directory.join(TAIL_FILE)).map_or(0, |it| it.len());
     if length_bytes > DUMP_TAIL_BYTES_MAX {
         tracing::warn!(directory = %directory.display(), length_bytes,
             "the lost transactions are too large to decode before mysqld starts: read them with mysqlbinlog --verbose");

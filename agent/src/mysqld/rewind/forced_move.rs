@@ -24,6 +24,8 @@ use crate::guard::{sync_parent, write_durably};
 
 /// The most steps in one answer, which must fit into a message.
 const STEPS_MAX: usize = 10_000;
+/// The name of a directory of saved transactions, after the epoch.
+const DIRECTORY_SUFFIX: &str = "-forced-move";
 
 /// The files from the last one that begins with a transaction for which `is_before` holds, or else all.
 fn files_from(
@@ -122,7 +124,7 @@ pub fn save_lost(
     kept: &GtidSet,
     epoch: u64,
 ) -> anyhow::Result<GtidSet> {
-    let directory = lost_dir.join(format!("{epoch}-forced-move"));
+    let directory = lost_dir.join(format!("{epoch}{DIRECTORY_SUFFIX}"));
     let unfinished = lost_dir.with_extension("unfinished");
     let copied = copy_lost(mysql_dir, kept, &unfinished);
     let saved = copied.and_then(|gtids| {
@@ -143,6 +145,15 @@ pub fn save_lost(
     // It is gone after a success, and must not fill the disk after a failure.
     drop(fs::remove_file(&unfinished));
     saved
+}
+
+/// The directory in which [`save_lost`] has saved all of these transactions, if any.
+pub(super) fn saved_in(lost_dir: &Path, gtids: &GtidSet) -> Option<PathBuf> {
+    let saved = crate::mysqld::lost::list(lost_dir).kept.into_iter();
+    saved
+        .filter(|it| it.directory.ends_with(DIRECTORY_SUFFIX) && it.gtids.contains(gtids))
+        .map(|it| PathBuf::from(it.directory))
+        .find(|it| it.join(TAIL_FILE).is_file())
 }
 
 fn copy_lost(mysql_dir: &Path, kept: &GtidSet, target: &Path) -> anyhow::Result<GtidSet> {

@@ -5,7 +5,7 @@ use std::{fs, time::Duration};
 use vt_kit::eventually;
 use vt_proto::{epoch::Epoch, gtid::GtidSet};
 
-use super::{Rewind, rewind, server_uuid};
+use super::{Rewind, forced_move::save_lost, rewind, server_uuid};
 use crate::mysqld::{
     admin_conn::AdminConn,
     lost::list,
@@ -98,6 +98,25 @@ async fn unacknowledged_transactions_are_cut_from_the_binary_log_and_saved_to_a_
     assert_eq!(rows(&mut admin).await, "1");
     assert_eq!(executed(&mut admin).await, kept);
     assert_ne!(value(&mut admin, "SELECT @@server_uuid").await, uuid);
+}
+
+#[tokio::test]
+async fn transactions_that_a_forced_move_has_saved_are_not_saved_again() {
+    let tablet = TestTablet::up("zone1-100").await;
+    let kept = lonely_primary(&tablet).await;
+    let waiting = blocked_insert(&tablet).await;
+    tablet.kill().await;
+    waiting.await.unwrap();
+    let layout = tablet.layout();
+    let saved = save_lost((&layout.mysql_dir, &layout.lost_dir()), &kept, 1003).unwrap();
+
+    let found = rewind(layout, &tablet.binaries, &kept, Epoch(3)).await;
+    let Rewind::Cut(lost) = found.unwrap() else {
+        panic!("the transaction was not cut");
+    };
+    assert_eq!((lost.gtids.count(), &lost.gtids), (1, &saved));
+    assert!(lost.directory.ends_with("1003-forced-move"), "{lost:?}");
+    assert_eq!(list(&layout.lost_dir()).kept.len(), 1);
 }
 
 #[tokio::test]
