@@ -124,7 +124,7 @@ pub fn recover(config: &Config, yes: bool) -> anyhow::Result<()> {
          First stop all other coordinators and empty their data directories: they join the new group as new members."
     );
     if !yes && !confirmed()? {
-        bail!("nothing was changed: answer yes, or give --yes");
+        bail!("nothing was changed: answer yes at a terminal, or give --yes");
     }
     let old = replayed(&stored).context("this member's stored data cannot be read")?;
     if old.cluster_id.is_empty() {

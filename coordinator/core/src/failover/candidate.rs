@@ -10,18 +10,27 @@ use vt_proto::{
     topology::{Phase, Tablet},
 };
 
-use super::{Situation, departure::departure, engines::lacking, placement, restored};
+use super::{Situation, departure::departure, engines::lacking, forced, placement, restored};
 use crate::failover::durability;
 use crate::log::format;
-
-/// Advice for the operator when a failover waits for a tablet that may never answer.
-pub const OR_GIVE_UP: &str = "; if a tablet is permanently lost and its host is off or wiped, run `vtctl tablet delete ALIAS --accept-loss`";
 
 /// A tablet that has not reported for longer than this may be gone for good.
 const GONE_MS: u64 = 3_000;
 
-/// Returns [`OR_GIVE_UP`], the advice to accept a loss, if an awaited tablet may be gone, not just slow or new.
-pub fn or_give_up(situation: &Situation<'_>, awaited: &[&TabletAlias]) -> &'static str {
+/// Advice for the operator when a failover waits for a tablet that may never answer. The tablets of a lost region must
+/// not be deleted, because they save their last writes when they return.
+pub fn advice_on_loss(situation: &Situation<'_>) -> String {
+    match forced::surviving_region(situation) {
+        Some(region) => format!(
+            "; if the home region is lost, `vtctl region failover --to {region}` shows what a forced move would lose"
+        ),
+        None => "; if a tablet is permanently lost and its host is off or wiped, run `vtctl tablet delete ALIAS --accept-loss`"
+            .to_owned(),
+    }
+}
+
+/// Returns [`advice_on_loss`] if an awaited tablet may be gone, not just slow or new.
+pub fn or_give_up(situation: &Situation<'_>, awaited: &[&TabletAlias]) -> String {
     let has_lost_data = |report: &Report| {
         let is_held = matches!(report.mysqld, MysqldState::Held { .. });
         is_held || (report.amnesiac && !situation.is_opening_first())
@@ -31,9 +40,9 @@ pub fn or_give_up(situation: &Situation<'_>, awaited: &[&TabletAlias]) -> &'stat
             || situation.last_report(alias).is_some_and(has_lost_data)
     };
     if awaited.iter().any(may_be_gone) {
-        OR_GIVE_UP
+        advice_on_loss(situation)
     } else {
-        ""
+        String::new()
     }
 }
 

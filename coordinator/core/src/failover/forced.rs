@@ -80,18 +80,32 @@ pub fn obstacle(
     }
     let has_data =
         |it: &Report| !it.awaits_copy && it.gtid.as_ref().is_some_and(|it| !it.executed.is_empty());
-    if !standbys
-        .iter()
-        .any(|it| health.answer(it, now).is_some_and(has_data))
-    {
-        return Some("none of its tablets there runs with a copy of the data".to_owned());
-    }
     let silent = Vec::from_iter(
         standbys
             .iter()
             .filter(|it| health.answer(it, now).is_none()),
     );
-    (silent.len() > 1).then(|| format!("{} do not answer: start their agents", list(silent.iter())))
+    if silent.len() > 1 {
+        return Some(format!(
+            "{} do not answer: start their agents, with a running coordinator in their setting `coordinators`",
+            list(silent.iter())
+        ));
+    }
+    let mut answers = standbys.iter().filter_map(|it| health.answer(it, now));
+    (!answers.any(has_data))
+        .then(|| "none of its tablets there answers with a copy of the data".to_owned())
+}
+
+/// The region to which an operator could force a move, if all tablets of the replica set that answer are standbys.
+pub fn surviving_region<'a>(situation: &Situation<'a>) -> Option<&'a str> {
+    let state = situation.state;
+    let tablets = situation.promotable().map(|it| &it.alias);
+    let answering = Vec::from_iter(tablets.filter(|it| situation.answer(it).is_some()));
+    let is_standby = |it: &&TabletAlias| {
+        placement::is_in_standby_region(state, it) && !placement::is_in_lost_cell(state, it)
+    };
+    let first = answering.first()?;
+    (answering.iter().all(is_standby)).then(|| placement::region_of(state, first))
 }
 
 fn standbys<'a>(

@@ -14,7 +14,7 @@ use vt_proto::{
     topology::{Phase, Reason, ReplicaSet},
 };
 
-use super::{Situation, Verdict, candidate::OR_GIVE_UP, table::Trigger};
+use super::{Situation, Verdict, candidate::advice_on_loss, table::Trigger};
 use crate::health::Health;
 
 /// The failover reason that marks a replica set after a topology restore, until its epoch is raised.
@@ -102,7 +102,8 @@ pub fn raise(situation: &Situation<'_>, previous: &TabletAlias) -> Verdict {
     };
     if answering < needed {
         return Verdict::Blocked(format!(
-            "{cause}: {answering} tablets answer, but {needed} are needed to find every acknowledged write: start more agents{OR_GIVE_UP}"
+            "{cause}: {answering} tablets answer, but {needed} are needed to find every acknowledged write: start more agents{}",
+            advice_on_loss(situation)
         ));
     }
     if situation.phase_age_ms() < SETTLE_MS {

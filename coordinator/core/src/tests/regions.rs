@@ -1,5 +1,7 @@
 //! Tests of a standby region: the planned move to it, the forced one, and the return of the old region.
 
+use vt_proto::topology::Reason;
+
 use super::{
     cells::{ackers, change, cut_off, excluded, primaries, settle, spread},
     *,
@@ -276,6 +278,43 @@ fn a_forced_move_is_refused_while_only_the_old_regions_agents_are_silent() {
         regions::move_to(view, ("west", true), id)
     });
     assert!(refusal.unwrap_err().contains("x-102 still replicates"));
+}
+
+#[test]
+fn a_forced_move_names_the_standbys_if_none_answers() {
+    let mut stage = two_regions();
+    stage.pass(4_000, &[0, 1, 2, 3]);
+    let refusal = ask(&mut stage, |view, id| {
+        regions::move_to(view, ("west", true), id)
+    });
+    let refusal = refusal.unwrap_err();
+    assert!(refusal.contains("x-102, y-103 do not answer"), "{refusal}");
+}
+
+/// Deleting the old region's tablets would give up the writes that only they have.
+#[test]
+fn a_blocked_failover_advises_the_forced_move_only_while_just_standbys_answer() {
+    let mut stage = two_regions();
+    let mut set = stage.core.state().replica_sets[&set_name(0)].clone();
+    set.value.phase = Phase::Revoking {
+        previous: set.value.primary.take().unwrap(),
+        reason: Reason::Restored,
+    };
+    set.value.epoch = set.value.epoch.next();
+    let change = Change::put(set.revision, RecordValue::ReplicaSet(set.value));
+    stage
+        .submit(Command::new("recover".to_owned(), vec![change], Vec::new()))
+        .unwrap();
+    for (silent, advises_move) in [
+        (&[0, 1][..], true),
+        (&[0, 1, 2, 3], false),
+        (&[0, 3], false),
+    ] {
+        stage.pass(4_000, silent);
+        let why = stage.core.blocked(&set_name(0)).unwrap();
+        let advice = ["region failover --to west", "tablet delete"].map(|it| why.contains(it));
+        assert_eq!(advice, [advises_move, !advises_move], "{why}");
+    }
 }
 
 #[test]
