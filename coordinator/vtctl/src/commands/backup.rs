@@ -128,12 +128,16 @@ pub async fn run(command: Command, global: &Global) -> anyhow::Result<()> {
         Command::Create(arguments) => create(arguments, global).await,
         Command::List(sets) => {
             let sets = fetch(&mut global.client()?, sets.replica_set).await?.sets;
+            let waiting = String::from_iter(sets.iter().filter_map(|it| {
+                let (set, why) = (&it.replica_set, it.waits_for.as_ref()?);
+                Some(format!("\na backup of {set} is waiting: {why}"))
+            }));
             let all: Vec<Backup> = sets
                 .into_iter()
                 .flat_map(|it| it.backups)
                 .map(Into::into)
                 .collect();
-            output::print(global.output, &all, |all| Backup::table(all))
+            output::print(global.output, &all, |all| Backup::table(all) + &waiting)
         }
         Command::Show { id } => show(&id, false, global).await,
         Command::Verify { id, no_wait } => {
