@@ -47,9 +47,10 @@ fn former_primary(goal: Goal) -> Host {
 
 #[test]
 fn source_semi_sync_is_switched_off_if_it_would_block_the_applier() {
-    for goal in [Goal::Revoke, primary_goal()] {
+    for goal in [Goal::Revoke, Goal::Fence, primary_goal()] {
         for sql in [ThreadState::Off, ThreadState::On] {
             let mut host = former_primary(goal.clone());
+            host.observed.fence_marker = (goal == Goal::Fence).then_some(host.desired.epoch);
             host.memory.rotated = Some((host.desired.epoch, host.observed.incarnation));
             host.channel().sql = sql;
             let what = format!("{goal:?}, SQL thread {sql:?}");
