@@ -101,6 +101,7 @@ async fn unacknowledged_transactions_are_cut_from_the_binary_log_and_saved_to_a_
 }
 
 #[tokio::test]
+#[ignore = "make long SUITE=servers"]
 async fn transactions_that_a_forced_move_has_saved_are_not_saved_again() {
     let tablet = TestTablet::up("zone1-100").await;
     let kept = lonely_primary(&tablet).await;
