@@ -16,7 +16,7 @@ pub enum Sabotage {
     ExecutedForReceived,
     /// The agent opens the primary before the relay log is applied, and reports it as applied.
     OpenBeforeDrain,
-    /// The agent enables semi-sync before the relay log is applied.
+    /// The agent enables semi-sync before the relay log is applied, and leaves it on.
     SemiSyncBeforeDrain,
     /// The agent shuts mysqld down instead of killing it, so commits that wait for acknowledgements return OK.
     CleanShutdown,
@@ -82,8 +82,12 @@ impl Turn<'_> {
             }
             Sabotage::SemiSyncBeforeDrain if report.revoked.is_some() => {
                 let server = self.observed.server.as_ref();
-                if server.is_some_and(|it| !it.source_semi_sync && it.received != it.executed) {
-                    *action = Some(Action::EnableSourceSemiSync { acks: 1 });
+                match server.filter(|it| it.received != it.executed) {
+                    Some(server) if server.source_semi_sync => {
+                        action.take_if(|action| *action == Action::DisableSourceSemiSync);
+                    }
+                    Some(_) => *action = Some(Action::EnableSourceSemiSync { acks: 1 }),
+                    None => {}
                 }
             }
             _ => {}
