@@ -17,6 +17,12 @@ impl World {
         let Some(set) = self.committed.replica_sets.get(&self.set) else {
             return Ok(());
         };
+        if let Some(primary) = set.value.primary.as_ref().and_then(|it| self.host_of(it))
+            && set.value.phase == Phase::Stable
+            && self.deposed.is_silent_since_read_only(primary, now_ms)
+        {
+            self.deposed.impaired(primary, now_ms);
+        }
         let Phase::Revoking { previous, reason } = &set.value.phase else {
             return Ok(());
         };

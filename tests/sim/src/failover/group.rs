@@ -128,6 +128,8 @@ impl World {
         connection: u64,
         report: Box<Report>,
     ) {
+        let is_read_only = report.super_read_only == Some(true);
+        self.deposed.report_arrived(host, is_read_only, self.now_ms);
         let state = &self.members[member];
         if state.life != life || !state.alive {
             return;

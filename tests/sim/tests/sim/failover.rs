@@ -139,6 +139,12 @@ fn a_failover_right_after_a_switchover_does_not_wait_for_a_blocked_applier() {
     runs::hold([520_427_915], with(Focus::Cells));
 }
 
+/// With this seed, a switchover is rolled back, and the primary's reports are held up for a second just as it reopens.
+#[test]
+fn a_primary_that_falls_silent_after_a_rolled_back_switchover_is_replaced_without_loss() {
+    runs::hold([196_822_859], with(Focus::Cells));
+}
+
 /// Each seed takes one of the mixes of faults.
 #[test]
 fn no_acknowledged_write_is_lost_when_healthy_replica_sets_report_seldom() {
