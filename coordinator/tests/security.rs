@@ -275,11 +275,11 @@ async fn calls_are_written_to_the_audit_log_with_their_caller() {
             &["viewer vi from 127.0.0.1", "Admin/DeleteKeyspace"],
         ),
     ] {
+        // The other tests of this program may write to the log too, so one line has to have all the words.
         let log = logged();
-        let found = log.lines().find(|it| it.contains(line)).unwrap_or_default();
-        for word in words {
-            assert!(found.contains(word), "{line}: no {word} in {found}");
-        }
+        let found = Vec::from_iter(log.lines().filter(|it| it.contains(line)));
+        let has_all = |it: &&str| words.iter().all(|word| it.contains(word));
+        assert!(found.iter().any(has_all), "no {words:?} in {found:#?}");
     }
 }
 

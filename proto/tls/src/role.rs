@@ -80,7 +80,8 @@ pub struct Identity {
 
 /// The first half of the SHA-256 of these bytes, in hex.
 pub(crate) fn id_of(bytes: &[u8]) -> Arc<str> {
-    format!("{:x}", Sha256::digest(bytes))[..32].into()
+    let half = Sha256::digest(bytes).into_iter().take(16);
+    String::from_iter(half.map(|byte| format!("{byte:02x}"))).into()
 }
 
 impl fmt::Display for Identity {

@@ -48,7 +48,7 @@ impl Budget {
     fn take(&self, bytes: usize) -> bool {
         let taken = |used: usize| used.checked_add(bytes).filter(|used| *used <= self.limit);
         self.used
-            .fetch_update(Ordering::Relaxed, Ordering::Relaxed, taken)
+            .try_update(Ordering::Relaxed, Ordering::Relaxed, taken)
             .is_ok()
     }
 }

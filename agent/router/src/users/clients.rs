@@ -28,7 +28,7 @@ impl Clients {
         let maximum = self.maximum + if is_operator { OPERATORS_MAX } else { 0 };
         let more = |count| (count < maximum).then_some(count + 1);
         self.count
-            .fetch_update(Ordering::Relaxed, Ordering::Relaxed, more)
+            .try_update(Ordering::Relaxed, Ordering::Relaxed, more)
             .ok()?;
         Some(ClientPlace(Arc::clone(self)))
     }

@@ -191,7 +191,7 @@ impl Audit {
         let more = |queued: usize| Some(queued + entry.bytes()).filter(|it| *it <= bytes_max);
         let room = self
             .queued
-            .fetch_update(Ordering::Relaxed, Ordering::Relaxed, more);
+            .try_update(Ordering::Relaxed, Ordering::Relaxed, more);
         if room.is_err() || self.queue.send(entry).is_err() {
             self.dropped.inc();
         }
