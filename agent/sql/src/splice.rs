@@ -1,6 +1,7 @@
 //! Replaces ranges of a SQL text and quotes names. All other bytes stay as the client sent them.
 
 use std::cmp::Reverse;
+use std::collections::BTreeMap;
 
 use crate::token::Span;
 
@@ -66,17 +67,40 @@ impl<T: Into<Vec<u8>>> From<T> for Text {
 }
 
 #[derive(Debug, Clone, Default)]
-pub struct Splices(Vec<(Span, Text)>);
+pub struct Splices {
+    edits: BTreeMap<Place, Text>,
+    /// How many edits were ever made.
+    made: usize,
+}
+
+/// Orders edits by their start. At one position, insertions come first, in the order in which they were made. Then comes
+/// the longest replacement, which contains the shorter ones.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+struct Place {
+    start: usize,
+    replaces: bool,
+    end: Reverse<usize>,
+    number: usize,
+}
 
 impl Splices {
     /// Replaces a span by `text`. No part of the SQL may be replaced twice.
     pub fn replace(&mut self, span: Span, text: impl Into<Text>) {
-        self.0.push((span, text.into()));
+        let place = Place {
+            start: span.start,
+            replaces: span.end > span.start,
+            end: Reverse(span.end),
+            number: self.made,
+        };
+        self.made += 1;
+        self.edits.insert(place, text.into());
     }
 
     /// Replaces a span together with all that was replaced or inserted in it before.
     pub fn overwrite(&mut self, span: Span, text: impl Into<Text>) {
-        self.0.retain(|(it, _)| !span.contains(*it));
+        for place in Vec::from_iter(self.inside(span).map(|it| *it.0)) {
+            self.edits.remove(&place);
+        }
         self.replace(span, text);
     }
 
@@ -84,22 +108,41 @@ impl Splices {
         self.replace(Span::new(at, at), text);
     }
 
+    fn inside(&self, span: Span) -> impl Iterator<Item = (&Place, &Text)> {
+        let first = Place {
+            start: span.start,
+            end: Reverse(usize::MAX),
+            ..Place::default()
+        };
+        let later = self.edits.range(first..);
+        let begun = later.take_while(move |it| it.0.start <= span.end);
+        begun.filter(move |it| it.0.end.0 <= span.end)
+    }
+
     /// Whether any replacement lies within `span`.
     pub fn touch(&self, span: Span) -> bool {
-        let mut spans = self.0.iter().map(|(span, _)| span);
-        spans.any(|it| it.start >= span.start && it.end <= span.end)
+        self.inside(span).next().is_some()
     }
 
     pub fn count(&self) -> usize {
-        self.0.len()
+        self.edits.len()
     }
 
     pub fn is_empty(&self) -> bool {
-        self.0.is_empty()
+        self.edits.is_empty()
     }
 
     pub fn extend(&mut self, others: Splices) {
-        self.0.extend(others.0);
+        for (place, text) in others.edits {
+            self.replace(Span::new(place.start, place.end.0), text);
+        }
+    }
+
+    /// Copies the edits that `others` has within `span`.
+    pub fn extend_within(&mut self, others: &Splices, span: Span) {
+        for (place, text) in others.inside(span) {
+            self.replace(Span::new(place.start, place.end.0), text.clone());
+        }
     }
 
     pub fn apply(&self, sql: &[u8]) -> Text {
@@ -108,11 +151,9 @@ impl Splices {
 
     /// A part of the SQL, with the replacements inside it applied.
     pub fn within(&self, sql: &[u8], part: Span) -> Text {
-        let splices = self.0.iter();
-        let inside = splices.filter(|(it, _)| it.start >= part.start && it.end <= part.end);
-        let mut inside: Vec<_> = inside.collect();
-        // At one position, insertions come first, then the longest replacement, which contains the shorter ones.
-        inside.sort_by_key(|(span, _)| (span.start, span.end > span.start, Reverse(span.end)));
+        let inside = self.inside(part);
+        let mut inside =
+            Vec::from_iter(inside.map(|(it, with)| (Span::new(it.start, it.end.0), with)));
         let (mut at, mut length) = (part.start, 0);
         inside.retain(|(span, with)| {
             let is_outermost = span.start >= at;

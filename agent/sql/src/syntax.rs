@@ -42,8 +42,10 @@ pub use tree::Tree;
 
 use crate::options::LexOptions;
 
-/// The deepest nesting of parentheses, subqueries and prefix operators. MySQL allows more, but real SQL needs less.
+/// The deepest nesting of parentheses and prefix operators. MySQL allows more, but real SQL needs less.
 pub const NESTING_MAX: usize = 100;
+/// The most levels of subqueries, as in MySQL.
+pub const SUBQUERIES_MAX: usize = 63;
 /// The most nodes from the root to a leaf, so that recursive functions can walk a tree.
 pub const HEIGHT_MAX: usize = 500;
 

@@ -36,10 +36,11 @@ unsupported! {
     OpenVersionComment(1235, b"42000",
         "The router cannot determine which servers would run this version comment; write its SQL without the comment"),
     Unclear(1235, b"42000",
-        "The router cannot determine how a server would parse this statement; write 1.0 instead of 1.e, quote names that begin with $, put a space after -- \
-        and after the version number of /*!, and nest no query in more than 63 parentheses"),
+        "The router cannot determine how a server would parse this statement; write 1.0 instead of 1.e, quote names that begin with $, and put a space after -- \
+        and after the version number of /*!"),
     TooLarge(1235, b"42000",
-        "The router accepts at most 100,000 assignments in one SET, and 1,000,000 names with a database in one statement; split it"),
+        "The router accepts at most 100,000 assignments in one SET, 1,000,000 names with a database in one statement, and 126 \
+        parentheses around a query; split it"),
     /// LOAD DATA without LOCAL: the server would read a file on its own host, with the router's account.
     LoadDataInfile(1227, b"42000",
         "The router does not let clients read files of a database host; use LOAD DATA LOCAL"),
@@ -102,11 +103,11 @@ pub(crate) fn reason(statement: &Statement) -> Option<Unsupported> {
     if statement.traits.contains(Traits::OPEN_VERSION_COMMENT) {
         return Some(Unsupported::OpenVersionComment);
     }
-    if statement.traits.contains(Traits::UNCLEAR) {
-        return Some(Unsupported::Unclear);
-    }
     if statement.traits.contains(Traits::TOO_LARGE) {
         return Some(Unsupported::TooLarge);
+    }
+    if statement.traits.contains(Traits::UNCLEAR) {
+        return Some(Unsupported::Unclear);
     }
     if statement.traits.contains(Traits::ACKER_VARIABLE) {
         return Some(Unsupported::Acker);

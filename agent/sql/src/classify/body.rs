@@ -14,7 +14,7 @@ use crate::token::{Span, TokenKind};
 use crate::traits::Traits;
 
 /// The deepest nesting of parentheses that the bit masks track. Deeper down, table names cannot be recognised.
-const DEPTH_TRACKED_MAX: u32 = 63;
+const DEPTH_TRACKED_MAX: u32 = 127;
 /// The most schema names in a statement. The message of `Unsupported::TooLarge` repeats this number.
 const SCHEMAS_MAX: usize = 1_000_000;
 
@@ -45,9 +45,9 @@ pub(super) struct Scanner<'a> {
     schemas: Vec<Span>,
     depth: u32,
     /// One bit per parenthesis depth: whether SELECT was seen at that depth.
-    selecting: u64,
+    selecting: u128,
     /// One bit per parenthesis depth: whether a table list is open at that depth.
-    listing: u64,
+    listing: u128,
     expected: Expected,
     name: Option<Name>,
     /// The previous token's keyword. The next two fields hold its symbol and its kind.
@@ -157,7 +157,7 @@ impl<'a> Scanner<'a> {
     }
 
     #[inline]
-    fn bit(&self) -> u64 {
+    fn bit(&self) -> u128 {
         1 << self.depth.min(DEPTH_TRACKED_MAX)
     }
 
@@ -547,7 +547,7 @@ impl<'a> Scanner<'a> {
 
     fn check_depth(&mut self) {
         if self.depth >= DEPTH_TRACKED_MAX {
-            self.cursor.passed |= Traits::UNCLEAR;
+            self.cursor.passed |= Traits::UNCLEAR | Traits::TOO_LARGE;
         }
     }
 

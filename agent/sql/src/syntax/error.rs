@@ -23,7 +23,8 @@ pub enum Problem {
     #[error("this kind of statement here; use SELECT, INSERT, REPLACE, UPDATE or DELETE")]
     NoQuery,
     #[error(
-        "a statement that is nested too deeply; use at most {} levels of parentheses and subqueries, and {} of operators",
+        "a statement that is nested too deeply; use at most {} levels of subqueries, {} of parentheses, and {} of operators",
+        super::SUBQUERIES_MAX,
         super::NESTING_MAX,
         super::HEIGHT_MAX
     )]

@@ -5,13 +5,15 @@ use super::cursor::{Cursor, Parsed};
 use super::error::Problem;
 use super::node::{NodeId, NodeKind};
 use super::token::Sign;
-use super::{HEIGHT_MAX, NESTING_MAX};
+use super::{HEIGHT_MAX, NESTING_MAX, SUBQUERIES_MAX};
 
 /// The parser's methods are the grammar rules that build nodes. Rules that only read tokens belong to [`Cursor`].
 pub(super) struct Parser<'a> {
     pub cursor: Cursor<'a>,
     pub nodes: TreeBuilder,
     nesting: usize,
+    /// How many queries enclose the next token.
+    queries: usize,
     /// The number of tables in the query block that is being parsed.
     pub tables: usize,
 }
@@ -22,6 +24,7 @@ impl<'a> Parser<'a> {
             cursor,
             nodes,
             nesting: 0,
+            queries: 0,
             tables: 0,
         }
     }
@@ -48,12 +51,24 @@ impl<'a> Parser<'a> {
     /// Runs `inner` one nesting level deeper. Fails beyond `NESTING_MAX`.
     #[inline]
     pub fn nested<T>(&mut self, inner: impl FnOnce(&mut Self) -> Parsed<T>) -> Parsed<T> {
-        if self.nesting == NESTING_MAX {
+        // The statement and each subquery take two levels for themselves: one for the query, and one for a clause.
+        if self.nesting >= NESTING_MAX + 2 * self.queries.max(1) {
             return self.cursor.fail(Problem::TooDeep);
         }
         self.nesting += 1;
         let result = inner(self);
         self.nesting -= 1;
+        result
+    }
+
+    /// Like `nested`, for a query. Fails beyond `SUBQUERIES_MAX`.
+    pub fn nested_query<T>(&mut self, inner: impl FnOnce(&mut Self) -> Parsed<T>) -> Parsed<T> {
+        if self.queries == SUBQUERIES_MAX {
+            return self.cursor.fail(Problem::TooDeep);
+        }
+        self.queries += 1;
+        let result = self.nested(inner);
+        self.queries -= 1;
         result
     }
 

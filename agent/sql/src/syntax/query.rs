@@ -10,7 +10,7 @@ use crate::token::TokenKind;
 
 impl Parser<'_> {
     pub fn query(&mut self) -> Parsed {
-        self.nested(|parser| {
+        self.nested_query(|parser| {
             let with = parser.with()?;
             parser.query_behind(with)
         })

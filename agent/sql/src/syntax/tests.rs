@@ -82,8 +82,18 @@ fn words_reserved_only_in_newer_mysql_versions_are_accepted_as_identifiers() {
 #[test]
 fn too_deep_nesting_is_an_error() {
     let nested = |count: usize| format!("SELECT {}1{}", "(".repeat(count), ")".repeat(count));
-    assert!(parse_in(&nested(90), "").is_ok());
+    let queries = |count: usize, open: &str, close: &str| {
+        format!("SELECT {}1{}", open.repeat(count), close.repeat(count))
+    };
+    let values = |count| queries(count, "1 IN (SELECT ", ")");
+    let tables = |count| queries(count, "* FROM (SELECT ", ") AS t");
+    for sql in [nested(100), values(63), tables(63)] {
+        assert!(parse_in(&sql, "").is_ok(), "{sql:.40}");
+    }
     for sql in [
+        nested(101),
+        values(64),
+        tables(64),
         nested(1_000_000),
         format!("SELECT {}1", "- ".repeat(1_000_000)),
         format!("SELECT {}1", "NOT ".repeat(1_000_000)),
