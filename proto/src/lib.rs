@@ -32,6 +32,7 @@ pub mod report;
 pub mod requests;
 pub mod revocation;
 pub mod routing;
+pub mod row_moves;
 pub mod task;
 pub mod text;
 pub mod topology;

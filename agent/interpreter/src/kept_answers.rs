@@ -4,7 +4,7 @@ use vt_planner::sharding::{
     Column, Estimate, Explain, Part, Query, ResultColumn, TypeProbe, answer_key,
 };
 
-use crate::servers::{KeptAnswer, Servers};
+use crate::servers::{KeptAnswer, Lookups, Servers};
 
 pub(crate) async fn types<S: Servers>(
     servers: &mut S,
@@ -51,6 +51,7 @@ pub(crate) async fn estimates<S: Servers>(
     servers: &mut S,
     scope: &S::Scope,
     explain: &Explain,
+    locks: bool,
 ) -> Result<Vec<Estimate>, S::Error> {
     let sql = &explain.part.text.bytes;
     let key = answer_key(sql, &servers.dialect().0);
@@ -62,7 +63,17 @@ pub(crate) async fn estimates<S: Servers>(
     if let Some(all) = kept {
         return Ok(all);
     }
-    let result = servers.query(Some(&explain.part), sql.clone()).await?;
+    // EXPLAIN reads the rows that a unique key gives. That must not open the snapshot of a transaction that only locks.
+    let mut result = None;
+    if locks {
+        let before = servers.set_lookups(Lookups::Uncommitted);
+        result = servers.query(Some(&explain.part), sql.clone()).await.ok();
+        servers.set_lookups(before);
+    }
+    let result = match result {
+        Some(result) => result,
+        None => servers.query(Some(&explain.part), sql.clone()).await?,
+    };
     let all = Vec::from_iter(result.rows.iter().filter_map(|it| Estimate::of_row(it)));
     if let Some(key) = key {
         servers.keep_answer(scope, key, KeptAnswer::Estimates(sql.clone(), all.clone()));

@@ -45,6 +45,7 @@ pub async fn check_unique<S: Servers>(
             return Err(search.duplicate(&row, rows, &servers.dialect().0).into());
         }
         servers.rely_on_locks();
+        servers.note_moves(&check.arrivals);
     }
     Ok(())
 }

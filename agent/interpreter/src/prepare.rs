@@ -10,9 +10,14 @@ pub async fn prepare<S: Servers>(
     servers: &mut S,
     scope: &mut S::Scope,
     sql: &[u8],
-    writes: bool,
+    locks: bool,
 ) -> Result<Plan, S::Error> {
-    let plan = plan(servers, scope, sql, writes).await?;
+    let plan = plan(servers, scope, sql, locks).await?;
+    // A transaction keeps the locks of one server while the next is asked.
+    let parts = plan.route.parts();
+    if locks && (!plan.fetches.is_empty() || parts.len() > 1) {
+        servers.begin(parts.first()).await?;
+    }
     complete(servers, scope, plan).await
 }
 

@@ -1,14 +1,13 @@
 //! Planning as a loop: the planner asks for columns, keys, sequence numbers or rows, and plans again with each answer.
 
 use vt_planner::sharding::{
-    Answer, Answers, Catalog, Entries, Keys, NEUTRAL_SCHEMA, Part, Plan, Probe, Query, Question,
-    Refusal, Route, Skeleton, StepKind, Template, WriteStep, route, shape, variable_values,
-    variables_query,
+    Answer, Answers, Entries, Keys, NEUTRAL_SCHEMA, Part, Plan, Probe, Query, Question, Refusal,
+    Route, Skeleton, StepKind, Template, WriteStep, route, shape, variable_values, variables_query,
 };
 
 use crate::kept_answers::{estimates, types};
 use crate::literals::literals;
-use crate::servers::{ERRORS_OF_WAITING, Lookups, Row, Servers};
+use crate::servers::{ERRORS_OF_WAITING, Lookups, Planner, Row, Servers};
 use crate::steps::run_steps;
 use crate::{columns, details};
 
@@ -28,13 +27,14 @@ const ERRORS_OF_ONE_PLAN: [u16; 7] = [1142, 1143, 1235, 1242, 1690, 3568, 3569];
 const ATTEMPT_DIVISOR: usize = 3;
 
 /// Plans a SELECT, INSERT, REPLACE, UPDATE or DELETE. Rows needed from other servers are not yet in its SQL.
+/// `locks`: it is a write or a locking read.
 pub async fn plan<S: Servers>(
     servers: &mut S,
     scope: &mut S::Scope,
     sql: &[u8],
-    writes: bool,
+    locks: bool,
 ) -> Result<Plan, S::Error> {
-    plan_with(servers, scope, sql, writes, Answers::default()).await
+    plan_with(servers, scope, sql, locks, Answers::default()).await
 }
 
 /// Like `plan`, but starts with the answers that are already known.
@@ -42,13 +42,10 @@ pub(crate) async fn plan_with<S: Servers>(
     servers: &mut S,
     scope: &mut S::Scope,
     sql: &[u8],
-    writes: bool,
+    locks: bool,
     answers: Answers,
 ) -> Result<Plan, S::Error> {
-    let (options, modes) = servers.dialect();
-    let planner =
-        |catalog: &dyn Catalog, answers: &Answers| route(sql, &options, modes, catalog, answers);
-    answer_all(servers, scope, writes, answers, planner).await
+    answer_all(servers, scope, locks, answers, Job::Of(route, sql)).await
 }
 
 /// Plans a statement to be prepared on one shard, only to learn its parameters and columns. It reads no rows.
@@ -57,9 +54,8 @@ pub async fn describe<S: Servers>(
     scope: &mut S::Scope,
     sql: &[u8],
 ) -> Result<Route, S::Error> {
-    let (options, modes) = servers.dialect();
-    let planner = |catalog: &dyn Catalog, _: &Answers| {
-        let mut plan = shape(sql, &options, modes, catalog)?;
+    let planner: Planner = |sql, options, modes, catalog, _| {
+        let mut plan = shape(sql, options, modes, catalog)?;
         match &mut plan.route {
             // Tables of other replica sets are replaced by empty ones.
             Route::One(part) => part.text = part.sql(&[]).into(),
@@ -68,11 +64,15 @@ pub async fn describe<S: Servers>(
         }
         Ok(plan)
     };
-    Ok(
-        answer_all(servers, scope, false, Answers::default(), planner)
-            .await?
-            .route,
+    Ok(answer_all(
+        servers,
+        scope,
+        false,
+        Answers::default(),
+        Job::Of(planner, sql),
     )
+    .await?
+    .route)
 }
 
 /// The plan for all statements like `sql`, if one literal decides their shard. It reads no rows, and uses up no ids.
@@ -82,8 +82,8 @@ pub async fn template<S: Servers>(
     sql: &[u8],
 ) -> Result<Option<Template>, S::Error> {
     let (options, modes) = servers.dialect();
-    let planner = |catalog: &dyn Catalog, answers: &Answers| {
-        let plan = route(sql, &options, modes, catalog, answers).ok();
+    let planner: Planner = |sql, options, modes, catalog, answers| {
+        let plan = route(sql, options, modes, catalog, answers).ok();
         let plan = plan.filter(|it| match &it.route {
             Route::Ask(question) => matches!(
                 question,
@@ -96,7 +96,14 @@ pub async fn template<S: Servers>(
         });
         Ok(plan.unwrap_or_else(|| Plan::of(Route::Anywhere)))
     };
-    let plan = answer_all(servers, scope, true, Answers::default(), planner).await?;
+    let plan = answer_all(
+        servers,
+        scope,
+        true,
+        Answers::default(),
+        Job::Of(planner, sql),
+    )
+    .await?;
     let (mut skeleton, catalog) = (Skeleton::default(), servers.catalog(scope));
     Ok(match plan.route {
         Route::One(part) if skeleton.read(sql, &options) => {
@@ -112,11 +119,8 @@ pub async fn plan_orphan_deletion<S: Servers>(
     scope: &mut S::Scope,
     entries: &Entries,
 ) -> Result<Route, S::Error> {
-    let (options, modes) = servers.dialect();
-    let planner =
-        |catalog: &dyn Catalog, answers: &Answers| entries.tidy(&options, modes, catalog, answers);
     Ok(
-        answer_all(servers, scope, true, Answers::default(), planner)
+        answer_all(servers, scope, true, Answers::default(), Job::Tidy(entries))
             .await?
             .route,
     )
@@ -132,15 +136,32 @@ pub async fn values_of<S: Servers>(
     Ok(variable_values(&found.rows))
 }
 
+/// What is planned.
+#[derive(Clone, Copy)]
+enum Job<'a> {
+    Of(Planner, &'a [u8]),
+    Tidy(&'a Entries),
+}
+
 async fn answer_all<S: Servers>(
     servers: &mut S,
     scope: &mut S::Scope,
-    writes: bool,
+    locks: bool,
     mut answers: Answers,
-    planner: impl Fn(&dyn Catalog, &Answers) -> Result<Plan, Refusal>,
+    job: Job<'_>,
 ) -> Result<Plan, S::Error> {
     for _ in 0..QUESTIONS_MAX {
-        let mut plan = planner(servers.catalog(scope), &answers)?;
+        let mut plan = match job {
+            Job::Of(planner, sql) => {
+                servers
+                    .run_planner(scope, planner, sql, &mut answers)
+                    .await?
+            }
+            Job::Tidy(entries) => {
+                let (options, modes) = servers.dialect();
+                entries.tidy(&options, modes, servers.catalog(scope), &answers)?
+            }
+        };
         let Route::Ask(question) = plan.route else {
             if plan.rows_expected.is_some() {
                 plan.answers = answers;
@@ -148,7 +169,7 @@ async fn answer_all<S: Servers>(
             return Ok(plan);
         };
         // Boxed, because an answer may need a plan of its own.
-        if let Some(answer) = Box::pin(answer(servers, scope, writes, &question)).await? {
+        if let Some(answer) = Box::pin(answer(servers, scope, locks, &question)).await? {
             answers.add(question, answer);
         }
     }
@@ -161,13 +182,12 @@ async fn answer_all<S: Servers>(
 async fn answer<S: Servers>(
     servers: &mut S,
     scope: &mut S::Scope,
-    writes: bool,
+    locks: bool,
     question: &Question,
 ) -> Result<Option<Answer>, S::Error> {
     let bytes_max = servers.catalog(scope).shipped_bytes_max();
-    // Begin a transaction, so that the rows read while planning a write stay locked until the write is done.
-    if writes && let Question::Rows(query) | Question::Attempt(query) = question {
-        servers.begin(query.parts.first()).await?;
+    if locks {
+        begin_for(servers, question).await?;
     }
     Ok(match question {
         Question::Columns { keyspace, table } => {
@@ -206,7 +226,7 @@ async fn answer<S: Servers>(
         Question::Attempt(query) => Some(attempt(servers, scope, query, bytes_max).await?),
         Question::Uncommitted(query) => Some(uncommitted(servers, scope, query, bytes_max).await?),
         Question::Lookup(query) => {
-            Some(lookup_rows(servers, scope, query, writes, bytes_max).await?)
+            Some(lookup_rows(servers, scope, query, locks, bytes_max).await?)
         }
         Question::LockLookup(statements) => {
             servers.begin(None).await?;
@@ -214,26 +234,46 @@ async fn answer<S: Servers>(
             run_steps(servers, &Vec::from_iter(statements.iter().map(step)), None).await?;
             Some(Answer::Nothing)
         }
+        Question::WatchMoves(rows) => {
+            servers.watch_moves(rows).await?;
+            Some(Answer::Nothing)
+        }
         Question::Snapshot => {
             servers.begin_snapshot(None).await?;
             Some(Answer::Nothing)
         }
         Question::Probe(probe) => Some(join_keys(servers, probe).await?),
-        Question::Estimates(explain) => {
-            Some(Answer::Estimates(estimates(servers, scope, explain).await?))
-        }
+        Question::Estimates(explain) => Some(Answer::Estimates(
+            estimates(servers, scope, explain, locks).await?,
+        )),
     })
+}
+
+/// Begins a transaction if the question may lock rows, so that they stay locked until the statement is done.
+async fn begin_for<S: Servers>(servers: &mut S, question: &Question) -> Result<(), S::Error> {
+    match question {
+        Question::Rows(query) | Question::Attempt(query) => {
+            servers.begin(query.parts.first()).await
+        }
+        Question::Probe(probe) => {
+            servers
+                .begin(probe.fetches.first().map(|it| &it.part))
+                .await
+        }
+        Question::Snapshot | Question::Estimates(_) => servers.begin(None).await,
+        _ => Ok(()),
+    }
 }
 
 async fn lookup_rows<S: Servers>(
     servers: &mut S,
     scope: &S::Scope,
     query: &Query,
-    writes: bool,
+    locks: bool,
     bytes_max: usize,
 ) -> Result<Answer, S::Error> {
     // Without autocommit, this query would begin the client's transaction and leave its locks there.
-    if writes || !servers.is_autocommit() {
+    if locks || !servers.is_autocommit() {
         servers.begin(None).await?;
     }
     let before = servers.set_lookups(Lookups::Inside);

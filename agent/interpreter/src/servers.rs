@@ -1,8 +1,8 @@
 //! What the interpreter needs from the MySQL servers of a cluster, within one client's session.
 
 use vt_planner::sharding::{
-    Catalog, Column, Details, Estimate, Fetch, Keys, Leftovers, Part, Plan, Refusal, ResultColumn,
-    Sequence, Shard,
+    Answers, Catalog, Column, Details, Estimate, Fetch, Keys, Leftovers, MovingRows, Part, Plan,
+    Refusal, ResultColumn, Sequence, Shard,
 };
 use vt_sql::{LexOptions, syntax::Modes};
 
@@ -12,6 +12,9 @@ pub(crate) const ERRORS_OF_WAITING: [u16; 2] = [1205, 9006];
 
 /// The values of a row in the text protocol.
 pub type Row = Vec<Option<Vec<u8>>>;
+
+/// A function such as [`vt_planner::sharding::route`].
+pub type Planner = fn(&[u8], &LexOptions, Modes, &dyn Catalog, &Answers) -> Result<Plan, Refusal>;
 
 /// The result of a query.
 #[derive(Debug, Default)]
@@ -73,6 +76,17 @@ pub trait Servers {
 
     fn catalog<'a>(&'a self, scope: &'a Self::Scope) -> &'a dyn Catalog;
 
+    /// Runs the planner once. A caller that serves other clients too may do that on another thread.
+    async fn run_planner(
+        &mut self,
+        scope: &mut Self::Scope,
+        planner: Planner,
+        sql: &[u8],
+        answers: &mut Answers,
+    ) -> Result<Plan, Self::Error> {
+        let (options, modes) = self.dialect();
+        Ok(planner(sql, &options, modes, self.catalog(scope), answers)?)
+    }
     /// Any shard of the keyspace, for reading table definitions, which are the same in all shards.
     fn any_shard(&self, scope: &Self::Scope, keyspace: &str) -> Result<Shard, Self::Error>;
 
@@ -207,6 +221,10 @@ pub trait Servers {
     /// Like `confirm_primaries`, for the servers of the transaction itself, at its commit.
     fn rely_on_locks(&mut self);
 
+    /// Makes the statement fail with [`Refusal::RowsMoved`] if such rows arrive before it ends.
+    async fn watch_moves(&mut self, rows: &MovingRows) -> Result<(), Self::Error>;
+    /// Makes the transaction tell those who watch these rows, when it commits.
+    fn note_moves(&mut self, rows: &MovingRows);
     /// The lookup rows that are to be deleted after the commit.
     fn leftovers(&mut self) -> &mut Leftovers;
 

@@ -164,6 +164,11 @@ async fn run_step<S: Servers>(
             let done = Box::pin(run_in_lookups(servers, sql, counting, total)).await;
             done.map_err(|it| with_key_name::<S>(it, step))?
         }
+        StepKind::Moved(rows) => servers.note_moves(rows),
+        StepKind::Copies(parts) => {
+            let first = Box::pin(write_copies(servers, parts)).await?;
+            add(total, first, counting.weight);
+        }
         StepKind::Unique(check) => Box::pin(check_unique(servers, check)).await?,
         StepKind::Cascade(cascade) => Box::pin(run_cascade(servers, cascade, counting)).await?,
         StepKind::Forbid(forbidden) => {
@@ -172,18 +177,7 @@ async fn run_step<S: Servers>(
             }
         }
         StepKind::Fail(error) => return Err(error.clone().into()),
-        StepKind::Warn(error) => {
-            let row = [
-                "Warning".to_owned(),
-                error.code().to_string(),
-                error.to_string(),
-            ];
-            add(
-                total,
-                Changes::of_warnings(vec![row.map(|it| Some(it.into())).to_vec()]),
-                0,
-            );
-        }
+        StepKind::Warn(error) => add(total, warning(error), 0),
         StepKind::Leave(entries) => servers.leftovers().add(entries)?,
         StepKind::TakeOver { old, marking } => {
             if let Some(sql) = servers.leftovers().take_over(old, marking.as_deref())? {
@@ -199,6 +193,29 @@ async fn run_step<S: Servers>(
         }
     }
     Ok(())
+}
+
+fn warning(error: &Refusal) -> Changes {
+    let row = [
+        "Warning".to_owned(),
+        error.code().to_string(),
+        error.to_string(),
+    ];
+    Changes::of_warnings(vec![row.map(|it| Some(it.into())).to_vec()])
+}
+
+/// Returns what the write has done in the first copy.
+async fn write_copies<S: Servers>(servers: &mut S, parts: &[Part]) -> Result<Changes, S::Error> {
+    let mut all = Vec::new();
+    while all.len() < parts.len() {
+        let rest = Vec::from_iter(parts[all.len()..].iter().take(WRITES_TOGETHER_MAX));
+        all.extend(servers.write_some(&rest).await?);
+    }
+    let counts = |it: &Changes| (it.affected_rows, it.updated);
+    if all.iter().any(|it| counts(it) != counts(&all[0])) {
+        return Err(Refusal::CopiesDiffer.into());
+    }
+    Ok(all.into_iter().next().unwrap_or_default())
 }
 
 /// Replaces the lookup table's key in error 1062 by the key of the client's table.

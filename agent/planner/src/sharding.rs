@@ -47,16 +47,18 @@ pub use catalog::column::{Column, ColumnKind};
 pub use catalog::details::{Details, NEUTRAL_SCHEMA, Trigger, View};
 pub use catalog::keys::{ForeignKey, Keys, UniqueKey};
 pub use catalog::sequence::{COUNTER_COLUMNS, COUNTER_TABLE, IdSpacing, Sequence, SequenceKind};
-pub use catalog::{Catalog, Keyspace, Owners, Shard};
+pub use catalog::{Catalog, Isolation, Keyspace, Owners, Shard};
 pub use keys::validation::KeyScan;
 pub use limits::{KeyLimits, ROWS_ASKED_MAX, ROWS_WORTH_A_PROBE, SHIPPED_BYTES_MAX};
 pub use lookup::check::{Fault, LookupCheck, Problem, Side};
 pub use lookup::checked_table::{CheckedRow, CheckedTable};
+pub use passes::passes_of_writes;
 pub use passes::variables::{variable_values, variables_query};
 pub use plan::answer_key::answer_key;
 pub use plan::entries::{Entries, Leftovers};
 pub use plan::key_steps::{Cascade, ChildPages, KeyValues, UniqueCheck, UniqueSearch};
 pub use plan::merged::{Merged, Page, ShortPage};
+pub use plan::moves::MovingRows;
 pub use plan::probe::{Estimate, Explain, Probe};
 pub use plan::query::{Query, Reading, ResultColumn};
 pub use plan::shipment::Shipment;
@@ -70,6 +72,15 @@ pub use rules::Rules;
 pub use scatter_template::ScatterTemplate;
 pub use select::vindex_query::{ShardRange, VindexQuery};
 pub use template::{Skeleton, Template};
+
+/// A query with FOR SHARE in each block that has no lock. That is how MySQL reads the subqueries of a SET.
+pub fn with_shared_locks(
+    sql: &[u8],
+    dialect: (&LexOptions, Modes),
+    catalog: &dyn Catalog,
+) -> Option<Vec<u8>> {
+    context::inspect(sql, dialect, catalog, |it| Some(it.source().all_shared()))
+}
 
 /// Plans a SELECT, INSERT, REPLACE, UPDATE or DELETE.
 pub fn route(

@@ -1,6 +1,7 @@
 //! A router thread's cache of keyspace metadata: compiled vschemas, the columns and keys of tables, and plans. It
 //! queries no server.
 
+mod detached;
 mod for_planner;
 mod kept;
 mod keyspaces;
@@ -21,8 +22,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use vt_planner::sharding::{
-    Column, Details, IdSpacing, Keys, NewIds, Owners, SHIPPED_BYTES_MAX, Sequence, Shard, Skeleton,
-    Template,
+    Column, Details, IdSpacing, Isolation, Keys, NewIds, Owners, SHIPPED_BYTES_MAX, Sequence,
+    Shard, Skeleton, Template,
 };
 use vt_proto::epoch::Revision;
 use vt_proto::ids::ReplicaSetName;
@@ -30,6 +31,7 @@ use vt_proto::routing::{KeyspaceRoute, RoutingSnapshot, ServingState};
 use vt_proto::user::User;
 use vt_vschema::CompiledKeyspace;
 
+use self::detached::OwnThread;
 use self::kept::Kept;
 pub use self::keyspaces::Home;
 pub use self::keyspaces::Routines;
@@ -80,16 +82,12 @@ impl std::fmt::Debug for CatalogCache {
 /// DDL does not change routing, and its notification may be lost. So table definitions are read again after
 /// [`TABLE_TIME_MAX`], and with each new revision. Cached plans stay unless a definition has changed.
 #[derive(Clone)]
-struct CachedKeyspace {
-    route: Arc<KeyspaceRoute>,
+pub struct CachedKeyspace {
+    defined: Definitions,
     revision: Revision,
     ddl_count: u64,
-    vschema: Option<Rc<CompiledKeyspace>>,
-    shards: Rc<[Shard]>,
-    owners: Rc<Owners>,
     /// The destination of each shard's statements.
     targets: Rc<[Target]>,
-    tables: BTreeMap<Vec<u8>, Table>,
     /// The table definitions that the cached plans were built from, including definitions that have expired.
     planned_with: Rc<RefCell<BTreeMap<Vec<u8>, Table>>>,
     /// No entry in `tables` is older than this.
@@ -103,6 +101,16 @@ struct CachedKeyspace {
     routines: Rc<OnceCell<Rc<Routines>>>,
 }
 
+/// What the planner reads of a keyspace. It can go to another thread.
+#[derive(Clone)]
+pub struct Definitions {
+    route: Arc<KeyspaceRoute>,
+    vschema: Option<Arc<CompiledKeyspace>>,
+    shards: Arc<[Shard]>,
+    owners: Arc<Owners>,
+    tables: BTreeMap<Vec<u8>, Table>,
+}
+
 /// The column definitions of a query, as a single shard returns them.
 pub type Origins = Rc<[Vec<u8>]>;
 
@@ -112,9 +120,9 @@ const TEMPLATES_MAX: usize = 2_000;
 /// A table's cached metadata. It expires, because the table may be altered through another router.
 #[derive(Clone, Default)]
 struct Table {
-    columns: Option<Rc<[Column]>>,
-    keys: Option<Rc<Keys>>,
-    details: Option<Rc<Details>>,
+    columns: Option<Arc<[Column]>>,
+    keys: Option<Arc<Keys>>,
+    details: Option<Arc<Details>>,
 }
 
 /// How long a table's metadata is cached.
@@ -163,7 +171,7 @@ impl CatalogCache {
             may_claim_rows: false,
             repeats_upserts: false,
             outer_new_ids: None,
-            locks_sources: true,
+            isolation: Isolation::RepeatableRead,
             has_safe_updates: false,
             skips_key_checks: false,
             is_inner_query: false,
@@ -172,7 +180,7 @@ impl CatalogCache {
             chosen: None,
             shipped_bytes_max: SHIPPED_BYTES_MAX,
             memory: None,
-            sequences: Rc::clone(&self.sequences),
+            thread: OwnThread::new(Rc::clone(&self.sequences)),
             raised: Vec::new(),
             is_explained: false,
             id_spacing: IdSpacing::NONE,
@@ -213,7 +221,10 @@ impl CatalogCache {
             }
             Some(found) => CachedKeyspace {
                 revision,
-                tables: found.lasting_tables(),
+                defined: Definitions {
+                    tables: found.lasting_tables(),
+                    ..found.defined.clone()
+                },
                 routines: Rc::default(),
                 kept: Rc::default(),
                 since: Instant::now(),
@@ -265,30 +276,29 @@ impl CatalogCache {
             });
         }
         let ranges: Vec<_> = route.shards.iter().map(|it| it.range.clone()).collect();
-        CachedKeyspace {
-            revision,
-            ddl_count: self.ddl_count.load(Ordering::Acquire),
-            routines: Rc::default(),
-            vschema: if is_sharded(route) {
-                // A missing or unusable vschema is treated as one without tables.
-                Some(Rc::new(compiled.unwrap_or_default()))
-            } else {
-                None
-            },
+        let defined = Definitions {
+            // A missing or unusable vschema is treated as one without tables.
+            vschema: is_sharded(route).then(|| Arc::new(compiled.unwrap_or_default())),
             shards: shards.collect(),
-            owners: Rc::new(move |from, to| {
+            owners: Arc::new(move |from, to| {
                 let ranges = ranges.iter().enumerate();
                 let met = ranges.filter(|(_, range)| range.meets(from, to));
                 met.map(|(index, _)| index).collect()
             }),
             tables: BTreeMap::new(),
+            route: Arc::clone(route),
+        };
+        CachedKeyspace {
+            defined,
+            revision,
+            ddl_count: self.ddl_count.load(Ordering::Acquire),
+            routines: Rc::default(),
             planned_with: Rc::default(),
             templates: Rc::default(),
             kept: Rc::default(),
             names: Rc::new(Names::of(snapshot, route)),
             targets: targets.into(),
             since: Instant::now(),
-            route: Arc::clone(route),
         }
     }
 
@@ -344,7 +354,7 @@ impl CatalogCache {
         table: &[u8],
         keys: Keys,
     ) {
-        let keys = Some(Rc::new(keys));
+        let keys = Some(Arc::new(keys));
         self.learn_table(catalog, keyspace, table, |known| known.keys = keys);
     }
 
@@ -355,7 +365,7 @@ impl CatalogCache {
         table: &[u8],
         details: Details,
     ) {
-        let details = Some(Rc::new(details));
+        let details = Some(Arc::new(details));
         self.learn_table(catalog, keyspace, table, |known| known.details = details);
     }
 
@@ -426,11 +436,12 @@ impl CatalogCache {
     }
 }
 
-pub struct StatementCatalog {
-    own: Option<Rc<CachedKeyspace>>,
-    named: Vec<Rc<CachedKeyspace>>,
+/// The keyspaces and settings of one statement. Other parameters give its copy for another thread.
+pub struct StatementCatalog<K = Rc<CachedKeyspace>, T = OwnThread> {
+    own: Option<K>,
+    named: Vec<K>,
     /// The keyspaces that hold the sources of reference tables, and lookup tables.
-    sources: Vec<Rc<CachedKeyspace>>,
+    sources: Vec<K>,
     /// The table metadata read for this statement may depend on the session, so it is not cached.
     pub is_private: bool,
     pub has_usual_precision: bool,
@@ -441,8 +452,8 @@ pub struct StatementCatalog {
     pub may_scatter: bool,
     pub may_claim_rows: bool,
     pub repeats_upserts: bool,
-    pub outer_new_ids: Option<Rc<NewIds>>,
-    pub locks_sources: bool,
+    pub outer_new_ids: Option<Arc<NewIds>>,
+    pub isolation: Isolation,
     pub has_safe_updates: bool,
     pub skips_key_checks: bool,
     pub is_inner_query: bool,
@@ -455,7 +466,7 @@ pub struct StatementCatalog {
     pub shipped_bytes_max: usize,
     /// The plan's share of the router's memory budget.
     pub memory: Option<RefCell<crate::net::memory::Share>>,
-    sequences: Rc<Counters>,
+    thread: T,
     /// The sequences that were advanced for this statement, each with the id that it was advanced past.
     pub raised: Vec<(Sequence, u64)>,
     /// The statement is only being explained, so planning advances no sequence.
@@ -463,7 +474,7 @@ pub struct StatementCatalog {
     pub id_spacing: IdSpacing,
     pub is_strict: bool,
     pub variables_set: Option<usize>,
-    pub temporary_tables: Vec<Rc<TemporaryTable>>,
+    pub temporary_tables: Vec<Arc<TemporaryTable>>,
     /// Set if the session's user has rights on single tables.
     pub table_user: Option<Arc<User>>,
 }

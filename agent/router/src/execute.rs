@@ -3,6 +3,7 @@
 //! It writes to the client only the rows that servers send. Every other response is returned to the session as a
 //! [`Reply`].
 
+mod attempts;
 mod batch;
 mod commit;
 mod counts;
@@ -14,8 +15,10 @@ mod load_data;
 mod locks;
 mod merge;
 mod metadata;
+mod moves;
 mod next_ids;
 mod plan;
+mod planner_thread;
 mod record;
 mod requests;
 mod routines;
@@ -32,15 +35,17 @@ mod writes;
 
 use std::pin::pin;
 use std::rc::Rc;
+use std::sync::Arc;
 use std::time::Instant;
 
 use vt_interpreter::{Changes, Servers};
 use vt_planner::sharding::{Merged, NewIds, Part, Plan, Route, Scatter};
 use vt_sql::{Kind, Traits};
 use vt_wire::Capabilities;
-use vt_wire::error_code::{LOCK_DEADLOCK, QUERY_INTERRUPTED, UNKNOWN_COLUMN};
+use vt_wire::error_code::UNKNOWN_COLUMN;
 use vt_wire::scanner::Summary;
 
+pub use self::attempts::Attempts;
 pub use self::counts::fetch_counts;
 use self::ddl::DdlRun;
 pub use self::ddl::{run_own_ddl, run_yielding, warning};
@@ -49,6 +54,7 @@ use self::limits::Limits;
 pub use self::limits::has_limits;
 pub use self::locks::ConsistentSnapshot;
 use self::merge::{RowSender, Sent};
+use self::moves::Watches;
 pub use self::plan::Planned;
 pub use self::record::{record, record_digest};
 use self::requests::unsharded_target;
@@ -58,19 +64,16 @@ pub use self::vexplain::Explainer;
 use super::Shared;
 use super::analysis::Analysis;
 use super::backend::diagnostics::Diagnostics;
-use super::backend::settle::has_unread_insert_id;
 use super::backend::sink::Goal;
 use super::backend::{Failure, Request, Target, Worker};
 use super::catalog::{Names, Origins, StatementCatalog};
-use super::error::{RouterError, TRANSACTION_LOST};
+use super::error::RouterError;
 use super::net::socket::Channel;
 use super::observe::metrics::QueryKind;
 use super::state::State;
 use super::transaction::Transaction;
 
 const DUPLICATE_ENTRY: u16 = 1062;
-/// The most retries of an upsert. The last one also locks missing keys, so no other session can insert them first.
-const UPSERT_REPEATS_MAX: u8 = 2;
 
 /// The parts of a session that running a statement needs.
 pub struct Executor<'a> {
@@ -102,12 +105,16 @@ pub struct Context {
     may_set_insert_id: bool,
     /// The statement's stored functions were checked, and leave no state on a connection.
     has_checked_functions: bool,
-    /// The retries left for an upsert that loses a race with another session, and whether its plan can lose one.
-    upsert_repeats: u8,
+    /// The attempts left after this one, for a statement that loses a race with another session.
+    repeats: u8,
+    /// Whether the plan is that of an upsert which assumes that its row is new.
     may_be_overtaken: bool,
-    may_deadlock: bool,
+    /// Set while a statement runs that is repeated if rows change shards meanwhile.
+    watches: Option<Box<Watches>>,
+    /// The failed attempt is undone, and the router's transaction stays open for the next one.
+    keeps_transaction: bool,
     /// The generated ids, for use by the statements that the write's steps run.
-    new_ids: Option<Rc<NewIds>>,
+    new_ids: Option<Arc<NewIds>>,
     /// Whether LOCK TABLES has run, so that UNLOCK TABLES must commit.
     has_dump_locks: bool,
     /// The queries that planning has sent, and the rows fetched from one server for another.
@@ -117,7 +124,7 @@ pub struct Context {
     pub diagnostics: Option<Box<Diagnostics>>,
 }
 
-/// What is left for the session to do after [`Executor::run_sharded`].
+/// What is left for the session to do after [`Attempts::run`].
 pub enum Reply {
     /// Nothing has run yet: forward this statement to one server, as in an unsharded keyspace.
     Forward(ServerStatement),
@@ -205,76 +212,6 @@ impl Executor<'_> {
             .map_or_else(Instant::now, |it| it.started))
     }
 
-    /// Plans and runs a sharded statement. `is_binary`: it is prepared. The response starts at `sequence`.
-    pub async fn run_sharded(
-        &mut self,
-        mut catalog: StatementCatalog,
-        (sql, analysis): (&[u8], &Analysis),
-        is_binary: bool,
-        sequence: u8,
-    ) -> Result<Reply, Failure> {
-        if has_unread_insert_id(self.state) && !analysis.traits.intersects(Traits::ASKS_BACK) {
-            Box::pin(routines::RoutinePlanner { executor: self }.read_insert_id()).await?;
-        }
-        self.context.names = catalog.names();
-        self.context.only_reads = analysis.is_read_only;
-        let mut may_repeat = analysis.is_read_only;
-        // These cannot be retried: a file can be read only once, and a variable would be assigned twice.
-        let runs_once = matches!(analysis.first.kind, Kind::LoadData { .. })
-            || analysis.traits.contains(Traits::ASSIGNS_USER_VARIABLE);
-        self.context.upsert_repeats = if runs_once { 0 } else { UPSERT_REPEATS_MAX };
-        let is_alone = self.state.is_autocommit() && !self.state.is_in_transaction();
-        loop {
-            let reply = self
-                .plan_and_run(&mut catalog, (sql, analysis), is_binary, sequence)
-                .await;
-            self.context.new_ids = None;
-            if let Ok(Reply::EndOfRows(..)) = reply {
-                (self.context.may_be_overtaken, self.context.upsert_repeats) = (false, 0);
-                return reply;
-            }
-            // End any transaction that the router began for a query; it has nothing to commit. A write ends its own.
-            let was_implicit = self.close_snapshot().await;
-            let is_upsert = std::mem::take(&mut self.context.may_be_overtaken);
-            let replaces = analysis.first.kind == Kind::Replace;
-            if (std::mem::take(&mut self.context.may_deadlock) || is_upsert || replaces)
-                && self.context.upsert_repeats > 0
-                && let Err(Failure::Answer(error)) = &reply
-                && (is_upsert && error.code() == DUPLICATE_ENTRY
-                    || is_alone && self.end_deadlock(error).await)
-            {
-                self.context.upsert_repeats -= 1;
-                self.context.limits = None;
-                continue;
-            }
-            let is_lost = match &reply {
-                Err(Failure::Answer(error)) => error.code() == TRANSACTION_LOST,
-                Err(Failure::AnswerAfterPart(error, next)) => {
-                    error.code() == TRANSACTION_LOST && *next == sequence
-                }
-                _ => false,
-            };
-            // Like any autocommit read, a query that lost its primary is retried once, on the next primary.
-            if !(was_implicit && is_lost && std::mem::take(&mut may_repeat)) {
-                self.context.upsert_repeats = 0;
-                return reply;
-            }
-            // The statement's timer ended with the transaction, so the retry needs a new one.
-            self.context.limits = None;
-        }
-    }
-
-    /// Whether an upsert lost a deadlock, and is rolled back. The router's search for conflicts locks gaps that one
-    /// server would not lock, so two upserts of a new row can wait for each other.
-    async fn end_deadlock(&mut self, error: &RouterError) -> bool {
-        let process = &self.state.process;
-        let is_victim = error.code() == QUERY_INTERRUPTED && process.report_deadlock();
-        if is_victim && process.take_reported_deadlock() {
-            Box::pin(self.transaction.roll_back_victim(self.worker, self.state)).await;
-        }
-        is_victim || error.code() == LOCK_DEADLOCK
-    }
-
     async fn reply_to_write(
         &mut self,
         plan: Plan,
@@ -358,11 +295,16 @@ impl Executor<'_> {
         let inserts_nothing = matches!(analysis.first.kind, Kind::Update | Kind::Delete);
         self.context.keeps_insert_id = plan.has_sequence || inserts_nothing;
         self.context.scatter = Some(Box::new(std::mem::take(&mut plan.scatter)));
-        if let (Kind::Set(_), [part], None) =
-            (&analysis.first.kind, plan.route.parts(), &catalog.chosen)
+        if let (Kind::Set(_), Route::One(_) | Route::Each(_), None) =
+            (&analysis.first.kind, &plan.route, &catalog.chosen)
         {
             // A SET with a subquery runs as SELECT ... INTO, which reports one affected row; SET must report none.
-            let mut changes = Box::pin(self.write(Some(part), part.text.bytes.clone())).await?;
+            let mut changes = match &plan.route {
+                Route::One(part) => {
+                    Box::pin(self.write(Some(part), part.text.bytes.clone())).await?
+                }
+                _ => Box::pin(self.run_write(plan)).await?,
+            };
             changes.affected_rows = 0;
             return Ok(Reply::Changed(changes, sequence));
         }

@@ -9,6 +9,7 @@ mod branches;
 mod characteristics;
 mod commit;
 mod gates;
+mod moves;
 mod named_locks;
 pub mod parallel;
 mod participants;
@@ -21,7 +22,7 @@ mod two_phases;
 use std::pin::pin;
 
 use vt_interpreter::Lookups;
-use vt_planner::sharding::Leftovers;
+use vt_planner::sharding::{Isolation, Leftovers};
 use vt_proto::ids::ReplicaSetName;
 use vt_sql::Traits;
 use vt_wire::scanner::Summary;
@@ -29,6 +30,7 @@ use vt_wire::scanner::Summary;
 pub use self::branches::{chosen_mode, mode_in_force};
 use self::characteristics::Characteristics;
 pub use self::commit::Committer;
+use self::moves::Moves;
 pub use self::named_locks::concerns_lock;
 use self::participants::Participant;
 use self::pending::Effect;
@@ -65,6 +67,8 @@ pub struct Transaction {
     lookups: Lookups,
     /// Obsolete rows of lookup vindex tables, to be deleted after the commit.
     leftovers: Option<Box<Leftovers>>,
+    /// The replica sets in which rows have arrived from other shards, each with the counter to raise at the commit.
+    pub moves: Moves,
     /// Holds the locks of GET_LOCK() that the session took while its own connection was at another replica set.
     lock_holder: Option<Box<State>>,
 }
@@ -145,7 +149,7 @@ impl Transaction {
     /// False if the session's own connection can end the transaction, or set a savepoint, by itself.
     #[must_use]
     pub fn is_distributed(&self) -> bool {
-        !self.others.is_empty() || self.leftovers.is_some()
+        !self.others.is_empty() || self.leftovers.is_some() || !self.moves.is_empty()
     }
 
     /// Whether any participant has an open transaction. Without autocommit, the session's own connection may have none.
@@ -184,8 +188,27 @@ impl Transaction {
     /// Whether the client's isolation level is below REPEATABLE READ.
     #[must_use]
     pub fn is_below_repeatable_read(&self, own: &State) -> bool {
-        self.characteristics
-            .is_below_repeatable_read(&own.common.settings, own.is_in_transaction())
+        self.isolation(own) == Isolation::ReadCommitted
+    }
+
+    /// Whether the client's isolation level is READ UNCOMMITTED.
+    #[must_use]
+    pub fn allows_dirty_reads(&self, own: &State) -> bool {
+        (self.characteristics).allows_dirty_reads(&own.common.settings, own.is_in_transaction())
+    }
+
+    /// The level of the client's next statement. With autocommit, MySQL locks no plain read at SERIALIZABLE.
+    #[must_use]
+    pub fn isolation(&self, own: &State) -> Isolation {
+        let is_open = own.is_in_transaction();
+        let is_alone = self.is_implicit || own.is_autocommit() && !is_open;
+        match self
+            .characteristics
+            .isolation(&own.common.settings, is_open)
+        {
+            Isolation::Serializable if is_alone => Isolation::RepeatableRead,
+            level => level,
+        }
     }
 
     /// Whether statements now run on the separate connections that read uncommitted rows ([`Lookups::Uncommitted`]).
@@ -229,6 +252,7 @@ impl Transaction {
             self.characteristics.forget_choice();
             self.may_own_differ = false;
             self.leftovers = None;
+            self.moves = Moves::default();
         }
         if !self.others.is_empty() {
             self.release_idle(worker);
@@ -242,6 +266,22 @@ impl Transaction {
         }
         self.last = None;
         self.leftovers = None;
+        self.moves = Moves::default();
+    }
+
+    /// Like `release_others`, but their locks are free when it returns. With `own`, that rolls back meanwhile.
+    pub async fn roll_back_others(&mut self, worker: &Worker, own: Option<&mut State>) {
+        let others = self.others.iter_mut().map(|it| &mut it.state);
+        let open = own.into_iter().chain(others);
+        let rollbacks = open.filter(|it| it.is_in_transaction()).map(|state| {
+            Box::pin(async move {
+                if branches::roll_back_alone(worker, state).await.is_err() {
+                    settle::release(worker, state);
+                }
+            })
+        });
+        parallel::finish(rollbacks.collect(), false).await;
+        self.release_others(worker);
     }
 
     /// Rolls back everywhere. The client gets the error for `reason` until it ends the transaction itself.
@@ -260,7 +300,7 @@ impl Transaction {
     pub async fn roll_back_victim(&mut self, worker: &Worker, own: &mut State) {
         worker.metrics.deadlocks.inc();
         own.stop_interrupts();
-        self.release_others(worker);
+        self.roll_back_others(worker, None).await;
         if own.lease.is_some() {
             self.roll_back_first(worker, own).await;
         }

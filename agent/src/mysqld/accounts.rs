@@ -9,6 +9,7 @@
 use std::fmt;
 
 use vt_proto::atomic_commit::{DECISIONS, GATE, SCHEMA};
+use vt_proto::row_moves::ROW_MOVES;
 use vt_proto::user::{STREAM_USER, stream_password};
 
 use super::{ADMIN_USER, APP_USER, CLONE_USER, INTERNAL_SCHEMAS, passwords};
@@ -162,7 +163,7 @@ pub(crate) fn app_account(password: &str) -> Option<Vec<String>> {
     Some(lines)
 }
 
-/// The grants for atomic commits. MySQL grants privileges on a missing table only together with CREATE.
+/// The grants on the internal tables. MySQL grants privileges on a missing table only together with CREATE.
 pub(crate) fn app_commit_grants() -> Vec<String> {
     let of_table = |table| {
         let (place, account) = (format!("`{SCHEMA}`.`{table}`"), format!("'{APP_USER}'@'%'"));
@@ -171,7 +172,7 @@ pub(crate) fn app_commit_grants() -> Vec<String> {
             format!("REVOKE CREATE ON {place} FROM {account}"),
         ]
     };
-    [DECISIONS, GATE].map(of_table).concat()
+    [DECISIONS, GATE, ROW_MOVES].map(of_table).concat()
 }
 
 fn quoted(password: &str) -> Option<String> {

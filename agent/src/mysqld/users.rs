@@ -16,6 +16,7 @@ use vt_proto::{
     atomic_commit::{DECISIONS, GATE, SCHEMA},
     ids::ReplicaSetName,
     routing::{KeyspaceRoute, RoutingSnapshot},
+    row_moves::ROW_MOVES,
     user::{GrantScope, Rights, User, server_password},
 };
 
@@ -211,16 +212,18 @@ impl Account {
         if is_administrator || has_old_routers && has(|it| it.write || it.admin) {
             account.everywhere.insert(XA.to_owned());
         }
-        // Grant access to the internal tables that routers use in a user's transaction, for atomic commits and
-        // snapshots.
-        let mut grant = |table: &str, word: &str| {
+        // Grant access to the internal tables that routers use in a user's transaction, for atomic commits,
+        // snapshots and moved rows.
+        let mut grant = |table: &str, words: &[&str]| {
             let key = (SCHEMA.to_owned(), table.to_owned());
-            account.tables.insert(key, [word.to_owned()].into());
+            let words = words.iter().map(|it| (*it).to_owned());
+            account.tables.insert(key, words.collect());
         };
-        grant(GATE, "SELECT");
+        grant(GATE, &["SELECT"]);
         // The `ddl` right counts as writing here, because CREATE TABLE ... SELECT writes rows too.
         if has(|it| it.write || it.ddl || it.admin) {
-            grant(DECISIONS, "INSERT");
+            grant(DECISIONS, &["INSERT"]);
+            grant(ROW_MOVES, &["INSERT", "SELECT", "UPDATE"]);
         }
         account
     }

@@ -1,8 +1,9 @@
-//! The tables of atomic commits. They are replicated like the data.
+//! The tables of atomic commits and of moved rows. They are replicated like the data.
 
 use std::time::Duration;
 
 use vt_proto::atomic_commit::{DECISIONS, GATE, SCHEMA};
+use vt_proto::row_moves::{MoveCounter, ROW_MOVES};
 
 use crate::mysqld::{
     admin_conn::{AdminConn, AdminError},
@@ -14,9 +15,11 @@ const CREATE_LIMIT: Duration = Duration::from_secs(30);
 
 /// Creates missing tables. Returns whether the supervisor has also granted all accounts their privileges on them.
 pub(super) async fn make_ready(conn: &mut AdminConn) -> Result<bool, AdminError> {
-    // The row in the `commit_gate` table is created last, so it proves that all the tables exist.
+    // The row of the gate and the table of moves are created last, so they prove that all else exists.
     match conn
-        .rows::<u8>(&format!("SELECT 1 FROM {SCHEMA}.{GATE}"))
+        .rows::<u8>(&format!(
+            "SELECT 1 FROM {SCHEMA}.{GATE} LEFT JOIN {SCHEMA}.{ROW_MOVES} ON FALSE"
+        ))
         .await
     {
         Ok(rows) if !rows.is_empty() => {}
@@ -41,6 +44,7 @@ async fn create(conn: &mut AdminConn) -> Result<(), AdminError> {
             "CREATE TABLE IF NOT EXISTS {SCHEMA}.{GATE} (id TINYINT NOT NULL PRIMARY KEY) ENGINE = InnoDB"
         ),
         format!("INSERT IGNORE INTO {SCHEMA}.{GATE} VALUES (1)"),
+        MoveCounter::create_table(),
     ] {
         conn.execute_within(&statement, CREATE_LIMIT).await?;
     }

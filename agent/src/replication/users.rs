@@ -239,9 +239,9 @@ async fn internal(
     }
     if found
         .get(APP_USER)
-        .is_some_and(|it| it.held.tables.len() < 2)
+        .is_some_and(|it| it.held.tables.len() < 3)
     {
-        // Tablets created before atomic commits existed lack these grants.
+        // Tablets that an earlier release has created lack some of these grants.
         statements.extend(app_commit_grants());
     }
     Ok(statements)

@@ -181,7 +181,10 @@ impl Reach {
         Ok(match question {
             Question::Types(_) => Answer::Types(Vec::new()),
             Question::Estimates(_) => Answer::Estimates(Vec::new()),
-            Question::Probe(_) | Question::Snapshot | Question::LockLookup(_) => Answer::Nothing,
+            Question::Probe(_)
+            | Question::Snapshot
+            | Question::LockLookup(_)
+            | Question::WatchMoves(_) => Answer::Nothing,
             Question::Numbers { .. } => Answer::Numbers(1),
             Question::Rows(query)
             | Question::Lookup(query)

@@ -2,7 +2,7 @@
 
 mod change;
 mod comparison;
-pub(crate) mod dice;
+pub mod dice;
 mod expression;
 mod prepared;
 mod query;

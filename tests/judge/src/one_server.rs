@@ -10,8 +10,8 @@ use vt_interpreter::{
     Changes, Lookups, Row, Rows, Servers, plan_orphan_deletion, prepare, prepare_again, run_steps,
 };
 use vt_planner::sharding::{
-    Catalog, Column, Details, Fetch, KeyLimits, Keys, Leftovers, Merged, Part, Plan, Refusal,
-    Route, Sequence, Shard,
+    Catalog, Column, Details, Fetch, KeyLimits, Keys, Leftovers, Merged, MovingRows, Part, Plan,
+    Refusal, Route, Sequence, Shard,
 };
 use vt_sql::{LexOptions, Traits, classify, syntax::Modes};
 
@@ -433,6 +433,12 @@ impl Servers for OneServer {
     }
 
     fn rely_on_locks(&mut self) {}
+
+    async fn watch_moves(&mut self, _: &MovingRows) -> Result<(), Self::Error> {
+        Ok(())
+    }
+
+    fn note_moves(&mut self, _: &MovingRows) {}
 
     fn leftovers(&mut self) -> &mut Leftovers {
         &mut self.leftovers

@@ -8,7 +8,7 @@ use vt_planner::sharding::{
 };
 use vt_vschema::CompiledKeyspace;
 
-type Owners = Box<dyn Fn(&[u8], &[u8]) -> Vec<usize> + Send>;
+type Owners = Box<dyn Fn(&[u8], &[u8]) -> Vec<usize> + Send + Sync>;
 
 pub struct TestKeyspace {
     pub name: String,

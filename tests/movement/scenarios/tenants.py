@@ -60,6 +60,7 @@ OF_THE_SERVER = """
     CREATE USER given; ALTER USER {user} IDENTIFIED BY 'x'; SET PASSWORD FOR {user} = 'x'; DROP USER {user}; GRANT ALL ON *.* TO CURRENT_USER
     CREATE DEFINER = {user} PROCEDURE borrowed() DO 1; CREATE DEFINER = vt_app VIEW borrowed AS SELECT 1; INSTALL PLUGIN given SONAME 'given.so'
     UPDATE vitrail.commit_gate SET id = 2; DELETE FROM vitrail.commit_decisions; SELECT * FROM vitrail.commit_decisions
+    UPDATE vitrail.row_moves SET moves = 0; SELECT * FROM vitrail.row_moves
 """
 COM_QUIT, COM_STMT_PREPARE, COM_STMT_EXECUTE, COMMANDS = 1, 0x16, 0x17, 0x21
 

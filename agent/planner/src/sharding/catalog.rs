@@ -29,7 +29,7 @@ pub struct Shard {
 }
 
 /// Finds the shards that may own keyspace ids in the range `[start, end)`. An empty end means no upper bound.
-pub type Owners = dyn Fn(&[u8], &[u8]) -> Vec<usize>;
+pub type Owners = dyn Fn(&[u8], &[u8]) -> Vec<usize> + Send + Sync;
 
 /// A keyspace, with its vschema and its shards.
 #[derive(Clone, Copy)]
@@ -52,6 +52,16 @@ impl Keyspace<'_> {
     pub fn is_same_table(&self, one: &[u8], other: &[u8]) -> bool {
         one == other || self.vschema.is_some_and(|it| it.is_same_table(one, other))
     }
+}
+
+/// The isolation levels, as far as they differ in their locks.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Isolation {
+    /// This includes READ UNCOMMITTED. No gap is locked, so rows can appear where a statement has already looked.
+    ReadCommitted,
+    RepeatableRead,
+    /// In a transaction of the client's, where even a plain read locks its rows.
+    Serializable,
 }
 
 /// The planner's source of information about keyspaces, tables and the session.
@@ -107,6 +117,7 @@ pub trait Catalog {
     }
 
     /// Sets the statement's memory reservation to `bytes`, replacing the previous one. Fails above the limit.
+    /// It is called all through planning, so an error also stops the planner.
     fn hold_memory(&self, bytes: usize) -> Result<(), Refusal> {
         let limit_mib = MEMORY_BYTES_MAX >> 20;
         if bytes <= MEMORY_BYTES_MAX {
@@ -177,9 +188,9 @@ pub trait Catalog {
         None
     }
 
-    /// Whether a write takes shared locks on the rows that its queries read. It takes none below REPEATABLE READ.
-    fn locks_sources(&self) -> bool {
-        true
+    /// The level of the statement's transaction.
+    fn isolation(&self) -> Isolation {
+        Isolation::RepeatableRead
     }
 
     /// Whether `foreign_key_checks` is on.

@@ -2,6 +2,7 @@
 //! All rewrites of a statement share one context.
 
 mod allowance;
+mod index;
 pub mod questions;
 
 use std::borrow::Cow;
@@ -17,9 +18,11 @@ use vt_sql::{
 };
 
 use self::allowance::Allowance;
+use self::index::Index;
 use self::questions::QuestionLog;
 use crate::sharding::catalog::column::Column;
 use crate::sharding::catalog::{Catalog, home};
+use crate::sharding::plan::query::source::Source;
 use crate::sharding::plan::{Answers, Fetch, Part, Plan, Route};
 use crate::sharding::refusal::Refusal;
 
@@ -122,6 +125,7 @@ impl Context<'_> {
                 modes: self.modes,
                 tree: &tree,
                 names: &names,
+                index: &Index::new(sql, &tree, &names),
                 allowance: self.allowance,
                 catalog: self.catalog,
                 questions: self.questions,
@@ -138,6 +142,7 @@ pub struct Statement<'a> {
     pub modes: Modes,
     pub tree: &'a Tree,
     pub names: &'a Names,
+    pub index: &'a Index<'a>,
     pub catalog: &'a dyn Catalog,
     pub allowance: &'a Allowance<'a>,
     pub questions: &'a QuestionLog<'a>,
@@ -145,7 +150,7 @@ pub struct Statement<'a> {
     fetches: &'a RefCell<Vec<Fetch>>,
 }
 
-impl Statement<'_> {
+impl<'a> Statement<'a> {
     /// Parses `sql` in this statement's context and calls `then`, without running the planner's passes on it.
     pub fn reparse<T>(
         &self,
@@ -190,6 +195,23 @@ impl Statement<'_> {
     /// The kind of statement: Query, Insert, Update or Delete.
     pub fn kind(&self) -> NodeKind {
         self.tree.kind(self.tree.root())
+    }
+
+    /// The statement as the source of the queries that serve it.
+    pub fn source(&self) -> Source<'a> {
+        let Statement {
+            sql,
+            tree,
+            names,
+            catalog,
+            ..
+        } = *self;
+        Source {
+            sql,
+            tree,
+            names,
+            catalog,
+        }
     }
 
     pub fn is_insert(&self) -> bool {

@@ -3,6 +3,7 @@
 pub mod by_key;
 pub mod column_values;
 pub mod computed_values;
+pub mod copies;
 pub mod enum_errors;
 pub mod in_place;
 pub mod insert;
@@ -10,7 +11,6 @@ pub mod insert_batches;
 pub mod insert_rows;
 pub mod insert_source;
 pub mod keyspace_ids;
-pub mod locks;
 pub mod skipped_row;
 pub mod stored_value;
 pub mod upsert_update;

@@ -18,9 +18,11 @@ use vt_vschema::{
     vindex::{Destination, KeyspaceId, Lookup, ReadLock},
 };
 
+use crate::sharding::catalog::Isolation;
 use crate::sharding::catalog::column::ColumnKind;
 use crate::sharding::context::Statement;
 use crate::sharding::plan::entries::{ANY_SHARD, Entry};
+use crate::sharding::plan::query::source::RowLock;
 use crate::sharding::plan::query::{Item, Query};
 use crate::sharding::refusal::Refusal;
 use crate::sharding::sql::literal::{Key, is_literal, stored_literal};
@@ -57,6 +59,18 @@ pub fn shards(
     {
         return Some(used.shards.clone());
     }
+    // The transaction of a consistent lookup locks no gaps. Those of the shards keep out new rows with a value that has no
+    // entry, or may get another.
+    let needs_gaps = statement.catalog.isolation() > Isolation::ReadCommitted
+        && statement.source().lock(used.id).is_some()
+        && is_apart(statement, used, lookup)
+        && !has_match(statement);
+    let locks_values = lookup.is_unique
+        && lookup.from.len() == 1
+        && !locking_clause(statement, used, lookup).is_empty();
+    if needs_gaps && !locks_values {
+        return Some(used.shards.clone());
+    }
     let sql = [
         b"SELECT ",
         &quoted(lookup.to.as_bytes())[..],
@@ -69,6 +83,9 @@ pub fn shards(
         b")",
     ];
     let rows = ask(statement, used, lookup, sql.concat(), Vec::new()).ok()?;
+    if needs_gaps && rows.len() < BTreeSet::from_iter(&found).len() {
+        return Some(used.shards.clone());
+    }
     let mut shards: Vec<usize> = rows
         .iter()
         .filter_map(|row| id(statement, lookup, row.first()?))
@@ -95,10 +112,15 @@ fn is_of_another_time(statement: &Statement<'_>, used: &RoutedTable<'_>, lookup:
     {
         return false;
     }
-    // Exempt MATCH: like a lookup, a full-text index ignores snapshots, and it works only within one shard.
-    let is_match =
-        |it| tree.kind(it) == NodeKind::Name && statement.text(it).eq_ignore_ascii_case(b"MATCH");
-    used.lock(statement).is_none() && !tree.descendants(root).any(is_match)
+    statement.source().lock(used.id).is_none() && !has_match(statement)
+}
+
+/// Like a lookup, a full-text index ignores snapshots and locks no gaps. It works only within one shard.
+fn has_match(statement: &Statement<'_>) -> bool {
+    let tree = statement.tree;
+    tree.descendants(tree.root()).any(|it| {
+        tree.kind(it) == NodeKind::Name && statement.text(it).eq_ignore_ascii_case(b"MATCH")
+    })
 }
 
 /// Whether the statement may match rows that have no lookup entry, because a later vindex column is NULL.
@@ -162,25 +184,34 @@ pub fn ask<'a>(
     mut sql: Vec<u8>,
     mut items: Vec<Item>,
 ) -> Result<&'a [Entry], Refusal> {
-    let tree = statement.tree;
-    let is_apart = is_apart(statement, used, lookup);
-    // NOWAIT and SKIP LOCKED need no lock here if the lookup has its own transaction, which sees the newest rows.
-    let is_lock = |it| matches!(it, NodeKind::Lock { waits, .. } if waits || !is_apart);
-    let holds = tree.kind(tree.root()) != NodeKind::Query
-        || used
-            .lock(statement)
-            .is_some_and(|it| is_lock(tree.kind(it)));
-    sql.extend_from_slice(match lookup.read_lock {
-        ReadLock::Exclusive if holds => b" FOR UPDATE",
-        ReadLock::Shared if holds => b" FOR SHARE",
-        _ => b"",
-    });
+    sql.extend_from_slice(locking_clause(statement, used, lookup));
     items.push(id_item(lookup));
     let query = Query::new(sql, items);
-    if is_apart {
+    if is_apart(statement, used, lookup) {
         statement.questions.lookup_rows(query)
     } else {
         statement.questions.rows(query)
+    }
+}
+
+/// Entries are locked as their rows are, unless the vindex asks for less.
+fn locking_clause(
+    statement: &Statement<'_>,
+    used: &RoutedTable<'_>,
+    lookup: &Lookup,
+) -> &'static [u8] {
+    let (source, tree) = (statement.source(), statement.tree);
+    // NOWAIT and SKIP LOCKED need no lock here if the lookup has its own transaction, which sees the newest rows.
+    let gives_up = |it| matches!(tree.kind(it), NodeKind::Lock { waits: false, .. });
+    if source.clause(used.id).is_some_and(gives_up) && is_apart(statement, used, lookup) {
+        return b"";
+    }
+    let is_inserted = statement.is_insert() && statement.names.table(used.id).changes;
+    let lock = is_inserted.then_some(RowLock::Exclusive);
+    match (lookup.read_lock, lock.or(source.lock(used.id))) {
+        (ReadLock::Exclusive, Some(RowLock::Exclusive)) => b" FOR UPDATE",
+        (ReadLock::Exclusive | ReadLock::Shared, Some(_)) => b" FOR SHARE",
+        _ => b"",
     }
 }
 

@@ -16,6 +16,7 @@ mod lookup_writes;
 mod move_rows;
 pub mod pass;
 mod query;
+mod reference_locks;
 mod reference_tables;
 mod sequence;
 mod skip_locked;
@@ -46,6 +47,8 @@ pub const PASSES: &[Pass] = &[
     // Before this pass, every table is assumed to need all its shards.
     pass("routing", Tables(all_statements::routing)),
 
+    pass("watch_moves", Tables(all_statements::watch_moves)),
+    pass("reference_locks", Query(reference_locks::run)),
     pass("assignment", Query(variables::assignment)),
     pass("queue_comments", Query(skip_locked::version_comments)),
     pass("skip_locked", Query(skip_locked::run)).with(&[Once]),
@@ -64,7 +67,6 @@ pub const PASSES: &[Pass] = &[
     pass("unsharded_insert", Tables(insert::unsharded)),
     pass("unknown_table", Insert(insert::unknown_table)),
     pass("sequence", Values(sequence::fill_ids)),
-    pass("insert_at_source", Insert(reference_tables::insert_at_source)),
     pass("reference_defaults", Values(reference_tables::defaults)),
     pass("reference_values", Values(reference_tables::values)).with(&[Once]),
     pass("key_defaults", Values(keys_of_insert::defaults)),
@@ -84,7 +86,6 @@ pub const PASSES: &[Pass] = &[
     pass("insert_rows", Values(insert::by_rows)),
 
     pass("follow_ids", Change(sequence::follow_update)),
-    pass("change_at_source", Change(reference_tables::change_at_source)),
     pass("change_keys", Change(keys_of_change::run)).with(&[Once]),
     pass("reference_rows", Change(reference_tables::by_key)).with(&[Once]),
     pass("change_in_copies", Change(reference_tables::change_in_copies)),
@@ -96,6 +97,12 @@ pub const PASSES: &[Pass] = &[
     pass("write_with_unions", Change(update_delete::with_unions)),
     pass("by_key", Change(update_delete::by_key)),
 ];
+
+/// The names of the passes that only writes go through.
+pub fn passes_of_writes() -> impl Iterator<Item = &'static str> {
+    let names = PASSES.iter().map(|it| it.name);
+    names.skip_while(|it| *it != "target").skip(1)
+}
 
 // These two passes also run when a statement is planned for PREPARE.
 pub const PLAIN_SYNTAX: Pass = pass("plain_syntax", Text(all_statements::plain_syntax));

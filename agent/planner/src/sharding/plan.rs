@@ -7,6 +7,7 @@ pub mod entries;
 pub mod key_hint;
 pub mod key_steps;
 pub mod merged;
+pub mod moves;
 pub mod probe;
 pub mod query;
 mod question;
@@ -18,6 +19,7 @@ use vt_sql::splice::Text;
 use self::entries::Entries;
 use self::key_steps::{Cascade, UniqueCheck};
 use self::merged::Merged;
+use self::moves::MovingRows;
 use self::query::Query;
 pub use self::question::{Answer, Answers, Question};
 use self::shipment::{NO_ROWS, Shipment};
@@ -151,11 +153,6 @@ impl Route {
         matches!(self, Route::Steps(steps) if steps.iter().any(|it| it.inserts_one))
     }
 
-    /// Whether two such writes of the same unique value may deadlock, where one server would make the second wait.
-    pub fn may_deadlock(&self) -> bool {
-        matches!(self, Route::Steps(steps) if steps.iter().any(|it| matches!(it.what, StepKind::Unique(_))))
-    }
-
     /// The value of `FOUND_ROWS()` after `read` rows were read.
     pub fn found_rows(&self, read: u64) -> u64 {
         match self {
@@ -187,9 +184,10 @@ impl Route {
             Route::Merged(order) => order.parts.iter_mut().collect(),
             Route::Steps(steps) => steps
                 .iter_mut()
-                .filter_map(|step| match &mut step.what {
-                    StepKind::Part(part) => Some(part),
-                    _ => None,
+                .flat_map(|step| match &mut step.what {
+                    StepKind::Part(part) => std::slice::from_mut(part),
+                    StepKind::Copies(parts) => parts,
+                    _ => &mut [],
                 })
                 .collect(),
         }
@@ -257,6 +255,11 @@ pub enum StepKind {
         keyspace: String,
         table: Vec<u8>,
     },
+    /// The transaction has moved rows between shards, which it must make known when it commits.
+    Moved(MovingRows),
+    /// The same write in each copy of a reference table, where no lock keeps their rows alike. It fails with
+    /// [`Refusal::CopiesDiffer`] unless all find as many rows as the first, whose rows count.
+    Copies(Vec<Part>),
     Unique(Box<UniqueCheck>),
     Cascade(Cascade),
     /// Fail with this error if the query returns a row.

@@ -91,6 +91,17 @@ pub enum Refusal {
          which MySQL computes; look for the row with SELECT, then INSERT or UPDATE it"
     )]
     ComputedConflict,
+    /// The caller undoes the statement and plans it again; see [`crate::sharding::MovingRows`].
+    #[error(
+        "Rows of table {0} changed shards while the statement looked for them, so it has changed nothing; run it again"
+    )]
+    RowsMoved(String),
+    /// The caller undoes the statement and plans it again.
+    #[error(
+        "The statement found other rows in some copies of a reference table than in the first, so it has changed nothing; run it \
+         again, or else compare the copies with `vtctl vschema check-references`"
+    )]
+    CopiesDiffer,
     #[error("Duplicate entry '{value}' for key '{key}'")]
     Duplicate { value: String, key: String },
     #[error("Cannot add or update a child row: a foreign key constraint fails ({0})")]
@@ -108,6 +119,9 @@ pub enum Refusal {
     },
     #[error("Foreign key cascade delete/update exceeds max depth of 15.")]
     CascadeTooDeep,
+    /// The caller has stopped the planner, through [`crate::sharding::Catalog::hold_memory`].
+    #[error("Query execution was interrupted")]
+    Stopped,
     /// Planning stopped at an unanswered question, which [`crate::sharding::route()`] returns instead of this error.
     #[error("Internal error: the planner is still waiting for the result of one of its queries")]
     Unanswered,
@@ -166,6 +180,7 @@ impl Refusal {
             | Refusal::Scatter(_)
             | Refusal::KeyChange(_) => 1235,
             Refusal::Overtaken | Refusal::Duplicate { .. } => 1062,
+            Refusal::RowsMoved(_) | Refusal::CopiesDiffer => 1205,
             Refusal::HasChildren(_) => 1451,
             Refusal::NoParent(_) => 1452,
             Refusal::CascadeDuplicate { .. } => 1761,
@@ -182,6 +197,7 @@ impl Refusal {
             // This code is Vitrail's own, not MySQL's.
             Refusal::NoMemory { .. } => 9013,
             Refusal::ColumnCount(_) => 1136,
+            Refusal::Stopped => 1317,
             Refusal::Unanswered | Refusal::Confused => 1105,
         }
     }
@@ -202,6 +218,8 @@ impl Refusal {
             Refusal::KeyTooLong(_) => b"22001",
             Refusal::OutOfRange { .. } => b"22003",
             Refusal::ReadsTarget(_)
+            | Refusal::RowsMoved(_)
+            | Refusal::CopiesDiffer
             | Refusal::CascadeTooDeep
             | Refusal::Unanswered
             | Refusal::Confused

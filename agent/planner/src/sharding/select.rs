@@ -6,6 +6,7 @@ pub mod columns;
 pub mod concatenate;
 pub mod dependent_columns;
 pub mod hidden_members;
+pub mod hints;
 pub mod instants;
 pub mod listing;
 pub mod lists;

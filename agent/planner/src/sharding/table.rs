@@ -11,7 +11,7 @@ use vt_sql::{
     splice::Splices,
     syntax::{
         NodeId, NodeKind,
-        names::{ColumnName, Fact, Source, TableId},
+        names::{Fact, Source, TableId},
     },
 };
 use vt_vschema::{
@@ -27,6 +27,7 @@ use crate::sharding::catalog::sequence::{Sequence, SequenceKind};
 use crate::sharding::catalog::{Keyspace, home};
 use crate::sharding::context::Statement;
 use crate::sharding::plan::Question;
+use crate::sharding::plan::moves::MovingRows;
 use crate::sharding::refusal::{Refusal, construct};
 use crate::target::Target;
 
@@ -67,21 +68,7 @@ impl RoutedTable<'_> {
 
     /// The FOR UPDATE or FOR SHARE clause for this table. With one, the latest rows are read, not the snapshot.
     pub fn lock(&self, statement: &Statement<'_>) -> Option<NodeId> {
-        let Statement {
-            tree, sql, names, ..
-        } = statement;
-        let used = names.table(self.id);
-        let alias = used.alias.map(|it| it.name_of(sql));
-        let name = alias.as_deref().unwrap_or(&self.name);
-        let mut locks = names.block(used.block).locks.iter().copied();
-        locks.find(|lock| {
-            let mut named = tree.children(*lock).peekable();
-            named.peek().is_none()
-                || named.any(|it| {
-                    self.keyspace
-                        .is_same_table(&tree.span(it).name_of(sql), name)
-                })
-        })
+        statement.source().clause(self.id)
     }
 
     /// Whether the keyspace has a vschema that does not list this table.
@@ -329,14 +316,9 @@ pub fn facts<'a>(
     table: TableId,
     column: &'a str,
 ) -> impl Iterator<Item = &'a Fact> {
-    let Statement {
-        sql, tree, names, ..
-    } = *statement;
-    let is_it = move |name: ColumnName| {
-        name.table == table && name.name.name_of(sql).eq_ignore_case(column)
-    };
-    let facts = statement.names.facts.iter();
-    facts.filter(move |fact| is_it(names.limited(tree, sql, fact.column)))
+    let (sql, facts) = (statement.sql, statement.index.facts_of(table));
+    let own = facts.filter(move |it| it.0.name_of(sql).eq_ignore_case(column));
+    own.map(|it| it.1)
 }
 
 /// The shards that own a vindex's `destination`.
@@ -349,6 +331,12 @@ pub fn owners(used: &RoutedTable<'_>, destination: Destination) -> Vec<usize> {
         }
         Destination::None => Vec::new(),
     }
+}
+
+/// The table's rows that arrive in these of its shards.
+pub fn moving_rows(used: &RoutedTable<'_>, shards: impl IntoIterator<Item = usize>) -> MovingRows {
+    let shards = shards.into_iter().map(|it| &used.keyspace.shards[it]);
+    MovingRows::new((used.keyspace.name, &used.name), shards)
 }
 
 /// The shard of a row with this keyspace id.
@@ -384,18 +372,9 @@ pub fn path(statement: &Statement<'_>, node: NodeId) -> Span {
 /// Drops the keyspace from names like `shop.customer.id`, because the schema has another name on the server.
 pub fn unqualify(statement: &Statement<'_>, all: &[RoutedTable<'_>], splices: &mut Splices) {
     let tree = statement.tree;
-    for node in tree.descendants(tree.root()) {
-        let names: Vec<Span> = match tree.kind(node) {
-            NodeKind::Column => tree.children(node).map(|it| tree.span(it)).collect(),
-            // The parts of `schema.table.*`.
-            NodeKind::Star => tree.children(node).map(|it| tree.span(it)).collect(),
-            _ => continue,
-        };
-        let is_long = match tree.kind(node) {
-            NodeKind::Column => names.len() == 3,
-            _ => names.len() == 2,
-        };
-        let (true, [schema, table, ..]) = (is_long, &names[..]) else {
+    for node in &statement.index.peculiarities().long_names {
+        let mut names = tree.children(*node).map(|it| tree.span(it));
+        let (Some(schema), Some(table)) = (names.next(), names.next()) else {
             continue;
         };
         let name = schema.name_of(statement.sql);
@@ -403,4 +382,13 @@ pub fn unqualify(statement: &Statement<'_>, all: &[RoutedTable<'_>], splices: &m
             splices.replace(Span::new(schema.start, table.start), Vec::new());
         }
     }
+}
+
+/// The place of a stored table in a list that is sorted by id, as that of [`stored`] is.
+pub fn place_of(all: &[RoutedTable<'_>], id: TableId) -> Option<usize> {
+    all.binary_search_by_key(&id, |it| it.id).ok()
+}
+
+pub fn routed<'s, 'a>(all: &'s [RoutedTable<'a>], id: TableId) -> Option<&'s RoutedTable<'a>> {
+    place_of(all, id).map(|it| &all[it])
 }

@@ -81,7 +81,10 @@ fn describe(sql: &str) -> String {
             }
             // These cases are planned without join keys; `join_keys` tests plans with them.
             Question::Estimates(_) => Answer::Estimates(Vec::new()),
-            Question::Probe(_) | Question::Snapshot | Question::LockLookup(_) => Answer::Nothing,
+            Question::Probe(_)
+            | Question::Snapshot
+            | Question::LockLookup(_)
+            | Question::WatchMoves(_) => Answer::Nothing,
             _ => return asked + &show(&plan),
         };
         answers.add(question.clone(), answer);

@@ -74,6 +74,11 @@ fn route(sql: &[u8], plan: &Plan, sets: &dyn Fn(usize) -> String) -> Operator {
                 StepKind::Leave(it) => asking("DeleteAfterCommit", it.vindex.as_bytes()),
                 StepKind::TakeOver { old: it, .. } => asking("TakeOver", it.vindex.as_bytes()),
                 StepKind::Unique(it) => asking("CheckUniqueKey", it.search.key.as_bytes()),
+                StepKind::Moved(it) => asking("CountMoveAtCommit", &it.table),
+                StepKind::Copies(parts) => Operator {
+                    inputs: parts.iter().map(own).collect(),
+                    ..Operator::new("EqualCopies")
+                },
                 StepKind::Cascade(it) => asking("Cascade", &it.sql),
                 StepKind::Forbid(it) => asking("CheckChildren", &it.0.sql),
                 StepKind::Fail(error) => asking("Fail", error.to_string().as_bytes()),
@@ -99,7 +104,9 @@ fn route(sql: &[u8], plan: &Plan, sets: &dyn Fn(usize) -> String) -> Operator {
                 | Question::Attempt(_)
                 | Question::Uncommitted(_)
                 | Question::Lookup(_) => "RowsFirst",
-                Question::LockLookup(_) => return Operator::new("LocksFirst"),
+                Question::LockLookup(_) | Question::WatchMoves(_) => {
+                    return Operator::new("LocksFirst");
+                }
                 Question::Estimates(_) => "EstimatesFirst",
                 Question::Snapshot | Question::Probe(_) => return Operator::new("JoinKeysFirst"),
             };

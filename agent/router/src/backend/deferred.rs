@@ -8,6 +8,10 @@ use super::Request;
 use crate::pool::connection::Connection;
 use crate::state::State;
 
+/// Makes InnoDB a part of the transaction, without a lock or a snapshot. For a savepoint from before that, MySQL rolls
+/// InnoDB's transaction back as a whole, and so gives up its locks and its snapshot.
+pub const ENLIST_INNODB: &[u8] = b"DO (SELECT 1 FROM information_schema.character_sets LIMIT 0)";
+
 /// Keeps the request for the connection's next statement, and returns the response that a server would give. `None`
 /// if it has to be sent now.
 pub(super) fn defer(
@@ -47,7 +51,7 @@ fn effect(sql: &[u8], before: ServerStatus) -> Option<(ServerStatus, bool)> {
         }
         _ if sql.starts_with(b"XA START ") => Some((open, true)),
         _ if sql.starts_with(b"SET TRANSACTION ") => Some((before, true)),
-        _ if sql.starts_with(b"SAVEPOINT ") => Some((before, false)),
+        _ if sql.starts_with(b"SAVEPOINT ") || sql == ENLIST_INNODB => Some((before, false)),
         _ => None,
     }
 }

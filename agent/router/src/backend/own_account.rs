@@ -29,6 +29,9 @@ const SETTINGS: [(&str, &str); 3] = [
     ("sql_quote_show_create", "ON"),
 ];
 
+/// MySQL's errors for a missing privilege, schema and table. The agent of the release before may not make a table yet.
+pub const WITHOUT_INTERNAL_TABLE: [u16; 3] = [1142, 1049, 1146];
+
 #[derive(Clone, Copy)]
 pub struct OwnAccount<'a> {
     pub worker: &'a Worker,
@@ -50,6 +53,15 @@ impl<'a> OwnAccount<'a> {
         let mut state = State::beside(self.process.id.into(), self.process);
         state.common.capabilities = Capabilities::PROTOCOL_41;
         state.set_collation(collation::OF_SERVER);
+        state
+    }
+
+    /// Like `session`, with these variables.
+    #[must_use]
+    pub fn session_with(self, settings: &[(&str, &[u8])]) -> State {
+        let (mut state, settings) = (self.session(), settings.iter());
+        let settings = settings.map(|(name, value)| (name.as_bytes().to_vec(), value.to_vec()));
+        state.common.settings = Rc::new(settings.collect());
         state
     }
 

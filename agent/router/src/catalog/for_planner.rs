@@ -3,13 +3,23 @@
 use std::cell::RefCell;
 
 use vt_planner::sharding::{
-    Catalog, Column, Details, IdSpacing, Keys, Keyspace, NewIds, Refusal, Sequence,
+    Catalog, Column, Details, IdSpacing, Isolation, Keys, Keyspace, NewIds, Refusal, Sequence,
 };
 use vt_sql::ddl::NameCase;
 
-use super::StatementCatalog;
+use super::detached::{Defines, Thread};
+use super::{Definitions, StatementCatalog};
 
-impl StatementCatalog {
+impl<K: Defines, T> StatementCatalog<K, T> {
+    pub(super) fn find(&self, keyspace: &str) -> Option<&K> {
+        let mut all = self.own.iter().chain(&self.named).chain(&self.sources);
+        all.find(|it| it.definitions().route.name.as_str() == keyspace)
+    }
+
+    pub(super) fn defined(&self, keyspace: &str) -> Option<&Definitions> {
+        self.find(keyspace).map(Defines::definitions)
+    }
+
     fn temporary(&self, keyspace: &str, table: &[u8]) -> Option<&[Column]> {
         let table = &*self.spelling(keyspace, table);
         let mut all = self.temporary_tables.iter();
@@ -20,11 +30,11 @@ impl StatementCatalog {
     }
 }
 
-impl Catalog for StatementCatalog {
+impl<K: Defines, T: Thread> Catalog for StatementCatalog<K, T> {
     fn keyspace(&self, name: Option<&[u8]>) -> Option<Keyspace<'_>> {
         let known = match name {
-            None => self.own.as_ref(),
-            Some(name) => self.find(std::str::from_utf8(name).ok()?),
+            None => self.own.as_ref().map(Defines::definitions),
+            Some(name) => self.defined(std::str::from_utf8(name).ok()?),
         }?;
         Some(Keyspace {
             name: known.route.name.as_str(),
@@ -35,6 +45,7 @@ impl Catalog for StatementCatalog {
     }
 
     fn hold_memory(&self, bytes: usize) -> Result<(), Refusal> {
+        self.thread.go_on(bytes)?;
         let Some(mut share) = self.memory.as_ref().map(RefCell::borrow_mut) else {
             return Ok(());
         };
@@ -48,7 +59,7 @@ impl Catalog for StatementCatalog {
 
     fn columns(&self, keyspace: &str, table: &[u8]) -> Option<&[Column]> {
         let stored = || {
-            self.find(keyspace)?
+            self.defined(keyspace)?
                 .tables
                 .get(&*self.spelling(keyspace, table))?
                 .columns
@@ -59,7 +70,7 @@ impl Catalog for StatementCatalog {
 
     fn keys(&self, keyspace: &str, table: &[u8]) -> Option<&Keys> {
         let stored = || {
-            self.find(keyspace)?
+            self.defined(keyspace)?
                 .tables
                 .get(&*self.spelling(keyspace, table))?
                 .keys
@@ -73,7 +84,7 @@ impl Catalog for StatementCatalog {
 
     fn details(&self, keyspace: &str, table: &[u8]) -> Option<&Details> {
         let stored = || {
-            self.find(keyspace)?
+            self.defined(keyspace)?
                 .tables
                 .get(&*self.spelling(keyspace, table))?
                 .details
@@ -93,7 +104,7 @@ impl Catalog for StatementCatalog {
     fn is_past(&self, sequence: &Sequence, id: u64) -> bool {
         self.is_explained
             || self.raised.iter().any(|it| it.0 == *sequence && it.1 >= id)
-            || self.sequences.is_past(sequence, id)
+            || self.thread.is_past(sequence, id)
     }
 
     fn id_spacing(&self) -> IdSpacing {
@@ -113,7 +124,7 @@ impl Catalog for StatementCatalog {
     }
 
     fn range(&self, keyspace: &str, shard: usize) -> Option<(Vec<u8>, Vec<u8>)> {
-        let range = &self.find(keyspace)?.route.shards.get(shard)?.range;
+        let range = &self.defined(keyspace)?.route.shards.get(shard)?.range;
         let (from, to) = range.bounds();
         Some((from.to_vec(), to.to_vec()))
     }
@@ -131,7 +142,7 @@ impl Catalog for StatementCatalog {
     }
 
     fn has_moved(&self, keyspace: &str) -> bool {
-        self.find(keyspace)
+        self.defined(keyspace)
             .is_some_and(|it| !it.route.handovers.is_empty())
     }
 
@@ -147,8 +158,8 @@ impl Catalog for StatementCatalog {
         self.outer_new_ids.as_deref()
     }
 
-    fn locks_sources(&self) -> bool {
-        self.locks_sources
+    fn isolation(&self) -> Isolation {
+        self.isolation
     }
 
     fn has_safe_updates(&self) -> bool {

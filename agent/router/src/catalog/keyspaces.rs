@@ -4,6 +4,7 @@
 use std::cell::{OnceCell, RefCell};
 use std::collections::BTreeSet;
 use std::rc::Rc;
+use std::sync::Arc;
 
 use vt_planner::ddl::Programs;
 use vt_planner::sharding::Shard;
@@ -16,7 +17,7 @@ use crate::pool::place::Target;
 /// A sharded keyspace with its client-visible name, vschema and shards.
 pub struct Home<'a> {
     pub keyspace: &'a str,
-    pub vschema: &'a Rc<CompiledKeyspace>,
+    pub vschema: &'a Arc<CompiledKeyspace>,
     pub shards: &'a [Shard],
     pub names: &'a Rc<Names>,
 }
@@ -46,11 +47,6 @@ impl StatementCatalog {
             .all(|it| it.route.name == first.route.name)
             .then_some(&**first)
             .filter(|_| self.chosen.is_none() && self.temporary_tables.is_empty())
-    }
-
-    pub(super) fn find(&self, keyspace: &str) -> Option<&Rc<CachedKeyspace>> {
-        let mut all = self.own.iter().chain(&self.named).chain(&self.sources);
-        all.find(|it| it.route.name.as_str() == keyspace)
     }
 
     #[must_use]

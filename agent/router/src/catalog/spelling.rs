@@ -2,11 +2,13 @@
 
 use std::borrow::Cow;
 use std::rc::Rc;
+use std::sync::Arc;
 
 use vt_interpreter::Row;
 use vt_sql::ddl::NameCase;
 use vt_vschema::CompiledKeyspace;
 
+use super::detached::Defines;
 use super::{CatalogCache, StatementCatalog};
 
 /// Returns a row if table names are case-insensitive, whatever the session's character set or `sql_select_limit`.
@@ -20,10 +22,10 @@ pub fn name_case_of(answer: &[Row]) -> NameCase {
     }
 }
 
-impl StatementCatalog {
+impl<K: Defines, T> StatementCatalog<K, T> {
     #[must_use]
     pub fn vschema(&self, keyspace: &str) -> Option<&CompiledKeyspace> {
-        self.find(keyspace)?.vschema.as_deref()
+        self.defined(keyspace)?.vschema.as_deref()
     }
 
     /// The name under which a table's definition is cached.
@@ -46,7 +48,7 @@ impl CatalogCache {
             let mut known = self.known.borrow_mut();
             let cached = known.get_mut(keyspace).filter(|it| Rc::ptr_eq(it, place));
             if let Some(vschema) = &mut Rc::make_mut(place).vschema {
-                Rc::make_mut(vschema).name_case = Some(case);
+                Arc::make_mut(vschema).name_case = Some(case);
             }
             if let Some(cached) = cached {
                 *cached = Rc::clone(place);

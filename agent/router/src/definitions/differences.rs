@@ -144,7 +144,7 @@ impl Inspector<'_> {
         let [one, other] = [0, other].map(|it| self.range_of(&shards[it]));
         let is_at_rest = self.row_checksums(table).await? == sums;
         Ok(is_at_rest
-            .then(|| format!("this reference table has other rows in shard {other} than in {one}")))
+            .then(|| format!("this reference table has other rows in shard {other} than in {one}; `vtctl vschema check-references` lists and repairs them")))
     }
 
     fn range_of(&self, shard: &Shard) -> String {

@@ -129,6 +129,9 @@ impl Executor<'_> {
             .sql(self.state.common.capabilities)
             .unwrap_or_default()
             .to_vec();
+        if what == Savepoint::Mark {
+            (self.transaction.before_savepoint(self.worker, self.state)).await?;
+        }
         request.target = self.state.lease_target();
         let (summary, answer) = self.run_kept(request, QueryKind::transaction).await?;
         if summary.error.is_none() {

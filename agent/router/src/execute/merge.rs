@@ -3,12 +3,13 @@
 
 use std::sync::Arc;
 
-use vt_planner::sharding::{Merged, Page, Part, ShortPage};
+use vt_planner::sharding::{Merged, Page, Part, Refusal, ShortPage};
 use vt_wire::packet::put_packet;
 use vt_wire::reader::put_lenenc;
 use vt_wire::response::read_column_count;
 use vt_wire::{Capabilities, Malformed, PayloadReader};
 
+use super::moves::Watcher;
 use super::{Executor, Reply};
 use crate::backend::renamed::{binary_lead, width};
 use crate::backend::sink::write_within;
@@ -40,6 +41,8 @@ struct Merge<'a> {
     out: Vec<u8>,
     /// Nothing has gone to the client yet, so the page can still be planned in another way.
     is_held: bool,
+    /// The rows must be held until it is known that none has changed shards meanwhile.
+    is_watched: bool,
     has_zero_date: bool,
     short_page: Option<ShortPage>,
     /// The short page may lack rows, or is too large to hold until that is known.
@@ -104,6 +107,7 @@ impl RowSender<'_, '_> {
             offset: 0,
             count: rows_max,
         };
+        let is_watched = self.executor.context.is_watching() && self.executor.context.repeats > 0;
         let mut merge = Merge {
             order,
             capabilities: self.executor.state.shared_capabilities(),
@@ -115,7 +119,8 @@ impl RowSender<'_, '_> {
             page: order.and_then(|it| it.page).unwrap_or(unpaged),
             sequence: self.sequence,
             out: Vec::new(),
-            is_held: order.is_some_and(|it| it.page.is_some()),
+            is_held: order.is_some_and(|it| it.page.is_some()) || is_watched,
+            is_watched,
             has_zero_date: false,
             short_page: order.and_then(Merged::short_page),
             needs_whole_pages: false,
@@ -136,13 +141,16 @@ impl RowSender<'_, '_> {
                 fill(&mut streams, client).await?;
                 let taken = merge.take(&mut streams.all);
                 merge.is_held &= merge.out.len() < HELD_BYTES_MAX;
-                if merge.needs_whole_pages || merge.short_page.is_some() && !merge.is_held {
+                if merge.needs_whole_pages
+                    || (merge.short_page.is_some() || merge.is_watched) && !merge.is_held
+                {
                     (merge.needs_whole_pages, merge.sequence) = (true, first_sequence);
                     merge.out.clear();
                     taken?;
                     continue;
                 }
-                if merge.is_held && taken.is_ok() && (merge.has_zero_date || !streams.is_over()) {
+                let is_open = merge.has_zero_date || merge.is_watched || !streams.is_over();
+                if merge.is_held && taken.is_ok() && is_open {
                     continue;
                 }
                 let written = write_within(client, &process, limit, &merge.out).await;
@@ -163,11 +171,27 @@ impl RowSender<'_, '_> {
             }
             Err(failure) => return Err(failure),
         };
+        if merge.is_watched && !merge.is_held {
+            // Too many rows to hold. The last attempt stops the moves instead.
+            self.executor.context.repeats = 1;
+            return Err(Refusal::RowsMoved(String::new()).into());
+        }
         if merge.needs_whole_pages {
             return Ok(Sent::NeedsWholePages);
         }
         if merge.is_held && merge.has_zero_date {
             return Ok(Sent::NeedsOneServer);
+        }
+        let executor = &mut *self.executor;
+        match (Watcher { executor }).check_moves().await {
+            Err(Failure::Answer(error)) if !merge.is_watched => {
+                return Err(Failure::AnswerAfterPart(error, merge.sequence));
+            }
+            checked => checked?,
+        }
+        if merge.is_watched {
+            let written = write_within(self.executor.client, &process, limit, &merge.out).await;
+            written.map_err(Failure::Client)?;
         }
         self.executor.context.warn_of_left_out(&mut diagnostics);
         diagnostics.found_rows = Some(

@@ -1,7 +1,7 @@
 //! Dispatches a statement in a sharded keyspace by its kind. The interpreter plans those that read or change rows.
 
 use vt_interpreter::prepare;
-use vt_planner::sharding::{IdSpacing, Part, Plan, Refusal, Route};
+use vt_planner::sharding::{IdSpacing, Part, Plan, Refusal, Route, with_shared_locks};
 use vt_sql::{Kind, LexOptions, Lexer, Show, Statement, TokenKind, Traits, classify};
 use vt_wire::error_code::SYNTAX_ERROR;
 
@@ -169,6 +169,8 @@ impl Executor<'_> {
             return Ok(Planned::of(Route::Anywhere));
         }
         if let Some(query) = variables::as_query(statement, sql) {
+            let dialect = (&self.state.common.lex, self.state.modes());
+            let query = with_shared_locks(&query, dialect, catalog).unwrap_or(query);
             let statement = classify(&query, &self.state.common.lex);
             let plan = self.plan_rows(catalog, &statement, &query).await?;
             return Ok(Planned::Rows(plan));
@@ -213,7 +215,7 @@ impl Executor<'_> {
         }
         self.complete(catalog);
         catalog.may_claim_rows = self.state.pins.xa == Xa::None;
-        catalog.repeats_upserts = self.context.upsert_repeats > 0;
+        catalog.repeats_upserts = self.context.repeats > 0;
         catalog.outer_new_ids.clone_from(&self.context.new_ids);
         let is_plain = is_read_only
             && !catalog.is_inner_query
@@ -224,9 +226,9 @@ impl Executor<'_> {
             self.plan_query(catalog, sql).await?
         } else {
             self.worker.metrics.plans_made.inc();
-            prepare(self, catalog, sql, writes).await?
+            let locks = writes || statement.traits.intersects(Traits::LOCKING_READ);
+            prepare(self, catalog, sql, locks).await?
         };
-        self.context.may_deadlock |= plan.route.may_deadlock();
         self.state.relies_on_locks |= plan.relies_on_locks;
         self.context.may_be_overtaken |= plan.route.may_be_overtaken();
         if let (Some(new), Route::Steps(_)) = (&plan.new_ids, &plan.route) {
@@ -234,15 +236,14 @@ impl Executor<'_> {
         }
 
         variables::check_assignments(catalog, statement.traits, &mut plan)?;
-        // The router must answer itself if it has a transaction to end, or a generated id to report.
-        let needs_router = writes && self.transaction.is_implicit() || plan.new_ids.is_some();
+        // The router must answer itself if it has a transaction or a watch to end, or a generated id to report.
+        let is_unfinished = self.transaction.is_implicit() || self.context.is_watching();
+        let needs_router = writes && is_unfinished || plan.new_ids.is_some();
         plan.route = match plan.route {
             // The router has to add its own warning to the response.
             Route::One(part) if !catalog.left_out.is_empty() => Route::Appended(vec![part]),
             // The router has to end its snapshot transaction after the rows.
-            Route::One(part) if !writes && self.transaction.is_implicit() => {
-                Route::Appended(vec![part])
-            }
+            Route::One(part) if !writes && is_unfinished => Route::Appended(vec![part]),
             Route::One(part) if needs_router => Route::Each(vec![part]),
             // Do not cache the plan, because its stored functions are checked on every run.
             route if self.context.has_checked_functions => route,
@@ -346,7 +347,7 @@ impl Executor<'_> {
             .get_or_insert_with(|| self.shared.memory.share().into());
         catalog.has_snapshot = self.has_snapshot();
         catalog.has_older_snapshot = self.transaction.may_have_snapshot(self.state);
-        catalog.locks_sources = !self.transaction.is_below_repeatable_read(self.state);
+        catalog.isolation = self.transaction.isolation(self.state);
         catalog.has_safe_updates = self.state.has_setting(b"sql_safe_updates", b"ON");
         catalog.skips_key_checks = !self.state.checks_foreign_keys();
         catalog.has_usual_precision = increment.is_none_or(|it| it == b"4");

@@ -2,15 +2,18 @@
 
 use std::time::{Duration, Instant};
 
-use vt_interpreter::{Changes, KeptAnswer, Lookups, Row, Rows, Servers};
+use vt_interpreter::{Changes, KeptAnswer, Lookups, Planner, Row, Rows, Servers};
 use vt_planner::sharding::{
-    Catalog, Column, Details, Fetch, Keys, Leftovers, NEUTRAL_SCHEMA, Part, Plan, Refusal,
-    ResultColumn, Sequence, SequenceKind, Shard,
+    Answers, Catalog, Column, Details, Fetch, Keys, Leftovers, MovingRows, NEUTRAL_SCHEMA, Part,
+    Plan, Refusal, ResultColumn, Sequence, SequenceKind, Shard,
 };
+use vt_proto::row_moves::MoveCounter;
 use vt_sql::{LexOptions, syntax::Modes};
 use vt_wire::result_set::{TextResult, parse_row};
 use vt_wire::scanner::Summary;
 
+use super::moves::Watcher;
+use super::planner_thread::PlannerRun;
 use super::requests::unsharded_target;
 use super::sequences::Sequences;
 use super::vexplain::{STEPS_MAX, SentStatement};
@@ -56,6 +59,18 @@ impl Servers for Executor<'_> {
         catalog
     }
 
+    async fn run_planner(
+        &mut self,
+        catalog: &mut StatementCatalog,
+        planner: Planner,
+        sql: &[u8],
+        answers: &mut Answers,
+    ) -> Result<Plan, Failure> {
+        PlannerRun { executor: self }
+            .plan_once(catalog, planner, sql, answers)
+            .await
+    }
+
     fn any_shard(&self, catalog: &StatementCatalog, keyspace: &str) -> Result<Shard, Failure> {
         let shard = catalog.any_shard(keyspace, &self.worker.topology.load());
         Ok(shard
@@ -65,8 +80,10 @@ impl Servers for Executor<'_> {
 
     async fn query_catalog(&mut self, shard: &Shard, sql: String) -> Result<Vec<Row>, Failure> {
         // MySQL would hide other tables from a user with table grants, but plans may depend on them.
+        // In the client's transaction, the query would open its snapshot too early.
+        let is_clients = self.state.is_in_transaction() || !self.state.is_autocommit();
         let user = self.state.known_user();
-        if user.is_some_and(|it| it.has_table_grants()) {
+        if is_clients || user.is_some_and(|it| it.has_table_grants()) {
             let part = Part::new(shard.set, NEUTRAL_SCHEMA.to_owned(), sql);
             return self.query_as_router(&part).await;
         }
@@ -357,6 +374,18 @@ impl Servers for Executor<'_> {
 
     fn rely_on_locks(&mut self) {
         self.state.relies_on_locks = true;
+    }
+
+    async fn watch_moves(&mut self, rows: &MovingRows) -> Result<(), Failure> {
+        Box::pin(Watcher { executor: self }.watch(rows)).await
+    }
+
+    fn note_moves(&mut self, rows: &MovingRows) {
+        let counter = MoveCounter::of(&rows.keyspace, &rows.table);
+        let sets = rows.shards.iter();
+        for set in sets.filter_map(|it| self.worker.catalog.set(it.set)) {
+            self.transaction.moves.note(set, counter);
+        }
     }
 
     fn leftovers(&mut self) -> &mut Leftovers {

@@ -6,6 +6,7 @@ use vt_planner::sharding::{Part, Plan, Route};
 use vt_wire::packet::put_packet;
 
 use super::merge::RowSender;
+use super::moves::Watcher;
 use super::{Executor, Reply};
 use crate::backend::Failure;
 use crate::backend::diagnostics::Diagnostics;
@@ -29,14 +30,16 @@ impl Executor<'_> {
         if self.state.is_in_transaction() || !self.state.is_autocommit() {
             self.transaction.has_default_isolation(self.state)
         } else {
-            !self.state.pins.state
+            let is_fixed =
+                self.context.only_reads || self.transaction.has_default_isolation(self.state);
+            is_fixed && !self.state.pins.state && !self.transaction.allows_dirty_reads(self.state)
         }
     }
 
     pub(super) async fn open_snapshot(&mut self, first: Option<&Part>) -> Result<(), Failure> {
         let is_open = self.transaction.is_implicit() || self.state.is_in_transaction();
         // Send no BEGIN without autocommit (the first read begins a transaction), or if it could end LOCK TABLES.
-        if is_open || !self.state.is_autocommit() || self.state.pins.state {
+        if is_open || !self.state.is_autocommit() || !self.has_snapshot() {
             return Ok(());
         }
         let target = match first.filter(|_| !self.state.is_bound()) {
@@ -65,7 +68,11 @@ impl Executor<'_> {
     pub async fn close_snapshot(&mut self) -> bool {
         if self.transaction.is_implicit() {
             self.state.stop_interrupts();
-            Box::pin(self.transaction.end_reading(self.worker, self.state)).await;
+            Box::pin(
+                self.transaction
+                    .roll_back_others(self.worker, Some(self.state)),
+            )
+            .await;
         }
         self.end_implicit(true).await
     }
@@ -127,6 +134,7 @@ impl RowSender<'_, '_> {
         if wire.len() > KEPT_LENGTH_MAX {
             return Ok(Attempt::Dropped);
         }
+        Watcher { executor }.check_moves().await?;
         let limit = executor.worker.client_write_time_max;
         let written = write_within(executor.client, &executor.state.process, limit, &wire).await;
         written.map_err(Failure::Client)?;

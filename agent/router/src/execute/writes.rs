@@ -9,6 +9,8 @@ use vt_planner::sharding::{NewIds, Plan, StepKind, WriteStep};
 use vt_wire::error_code::LOCK_DEADLOCK;
 
 use super::Executor;
+use super::attempts::has_raced;
+use super::moves::Watcher;
 use crate::backend::{Failure, Savepoint, Target};
 use crate::error::RouterError;
 use crate::pool::settings::CLOCK;
@@ -101,6 +103,9 @@ impl Executor<'_> {
                 &done,
                 Err(Failure::Answer(RouterError::TransactionLost { .. }))
             );
+            if self.context.keeps_transaction {
+                return done;
+            }
             let was_implicit = self.end_implicit(done.is_err()).await;
             if was_implicit && is_lost && may_repeat && attempt < ATTEMPTS {
                 attempt += 1;
@@ -163,7 +168,7 @@ impl Executor<'_> {
             let _ = self.ask(&self.here(ROLLBACK)).await;
         }
         if has_failed {
-            self.transaction.release_others(self.worker);
+            Box::pin(self.transaction.roll_back_others(self.worker, None)).await;
         }
         self.state.broken = None;
         true
@@ -175,10 +180,36 @@ impl Executor<'_> {
         steps: &[WriteStep],
         new_ids: Option<&NewIds>,
     ) -> Result<Changes, Failure> {
-        let changes = run_steps(self, steps, new_ids).await?;
+        let changes = if self.context.is_watching() {
+            // The next attempt keeps the locks of this one, so that no row escapes twice.
+            let run = async |this: &mut Self| this.run_watched(steps, new_ids).await;
+            let done = Box::pin(self.undone_on_failure(run)).await;
+            self.context.keeps_transaction = done.as_ref().is_err_and(has_raced);
+            done?
+        } else {
+            self.run_watched(steps, new_ids).await?
+        };
         self.state.stop_interrupts();
         self.commit_silently().await?;
         Ok(changes)
+    }
+
+    async fn run_watched(
+        &mut self,
+        steps: &[WriteStep],
+        new_ids: Option<&NewIds>,
+    ) -> Result<Changes, Failure> {
+        let done = run_steps(self, steps, new_ids).await;
+        // A row that was missed may also be the cause of an error, such as that of a missing parent.
+        let may_be_wrong = match &done {
+            Ok(_) => true,
+            Err(Failure::Answer(error)) => error.sql_state().starts_with(b"23"),
+            Err(_) => false,
+        };
+        if may_be_wrong {
+            Watcher { executor: self }.check_moves().await?;
+        }
+        done
     }
 
     /// Runs the steps in the client's transaction. If one fails, only this statement is undone.
@@ -188,6 +219,7 @@ impl Executor<'_> {
         new_ids: Option<&NewIds>,
     ) -> Result<Changes, Failure> {
         if steps.len() < 2
+            && !self.context.is_watching()
             && steps.iter().all(|it| {
                 matches!(it.what, StepKind::Part(_)) && !it.inserts_one && !it.must_insert
             })
@@ -195,7 +227,7 @@ impl Executor<'_> {
             // No savepoint is needed: MySQL itself rolls back a single statement that fails.
             return run_steps(self, steps, new_ids).await;
         }
-        self.undone_on_failure(async |this| run_steps(this, steps, new_ids).await)
+        self.undone_on_failure(async |this| this.run_watched(steps, new_ids).await)
             .await
     }
 
@@ -204,6 +236,7 @@ impl Executor<'_> {
         &mut self,
         write: impl AsyncFnOnce(&mut Self) -> Result<Changes, Failure>,
     ) -> Result<Changes, Failure> {
+        (self.transaction.before_savepoint(self.worker, self.state)).await?;
         // This replaces the previous statement's savepoint, so none ever needs to be released.
         self.own_savepoint("SAVEPOINT", Savepoint::BeforeStatement)
             .await?;

@@ -6,7 +6,7 @@ use super::{Session, Unanswered};
 use crate::analysis::Analysis;
 use crate::backend::Target;
 use crate::catalog::StatementCatalog;
-use crate::execute::{Reply, ServerStatement, record_digest};
+use crate::execute::{Attempts, Reply, ServerStatement, record_digest};
 use crate::local::LocalReply;
 use crate::net::socket::{give_back, lend_buffer};
 use crate::observe::digests::{Cost, DigestId, DigestSample};
@@ -60,9 +60,9 @@ impl Session {
         form: ReplyForm,
     ) -> Result<Option<ServerStatement>, Unanswered> {
         let (started, sequence) = (Instant::now(), form.sequence);
-        let reply = self
-            .executor()
-            .run_sharded(catalog, (sql, analysis), form.is_binary, sequence)
+        let executor = &mut self.executor();
+        let reply = Attempts { executor }
+            .run(catalog, (sql, analysis), form.is_binary, sequence)
             .await;
         if let Some(digest) = form.digest {
             let scatter = self.context.scatter.take().unwrap_or_default();

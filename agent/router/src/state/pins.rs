@@ -1,7 +1,7 @@
 //! What ties a session to its server connection between two statements.
 
 use std::collections::BTreeSet;
-use std::rc::Rc;
+use std::sync::Arc;
 
 use vt_planner::sharding::Column;
 
@@ -24,7 +24,7 @@ pub struct Pins {
     /// The session has run LOCK TABLES, so it can use only the locked tables.
     pub has_table_locks: bool,
     /// The temporary tables in sharded keyspaces. The planner cannot find them in `information_schema`.
-    pub temporary_tables: Vec<Rc<TemporaryTable>>,
+    pub temporary_tables: Vec<Arc<TemporaryTable>>,
 }
 
 /// A temporary table of a sharded keyspace. It is stored in the keyspace's first shard.
@@ -43,7 +43,7 @@ impl Pins {
     }
 
     #[must_use]
-    pub fn temporary_table(&self, keyspace: &str, name: &[u8]) -> Option<&Rc<TemporaryTable>> {
+    pub fn temporary_table(&self, keyspace: &str, name: &[u8]) -> Option<&Arc<TemporaryTable>> {
         let mut known = self.temporary_tables.iter();
         known.find(|it| it.keyspace == keyspace && it.name == name)
     }

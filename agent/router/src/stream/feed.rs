@@ -5,6 +5,7 @@
 use bytes::Bytes;
 use vt_proto::atomic_commit::{DECISIONS, SCHEMA};
 use vt_proto::gtid::{GtidSet, GtidSource};
+use vt_proto::row_moves::ROW_MOVES;
 use vt_proto::user::User;
 use vt_proto::workflow::{Mark, SCHEMA_PREFIX};
 use vt_wire::Malformed;
@@ -53,7 +54,7 @@ pub struct Feed {
     /// The open transaction has had an event other than a statement or a table map.
     has_rows: bool,
     /// The next row events belong to the table of atomic commit decisions.
-    is_at_decision: bool,
+    is_at_internal: bool,
     /// Whether some events of the open transaction were left out of the client's stream.
     has_dropped: bool,
     rest_length: u64,
@@ -130,7 +131,7 @@ impl Feed {
             is_internal: None,
             is_copy: false,
             has_rows: false,
-            is_at_decision: false,
+            is_at_internal: false,
             has_dropped: false,
             rest_length: 0,
         })
@@ -169,7 +170,7 @@ impl Feed {
         if !may_stream(user, None) {
             check_schemas(&found, &event, user)?;
         }
-        if self.is_of_decision(&found, &event) {
+        if self.is_of_internal_row(&found, &event) {
             self.leave_out(&event);
             return Ok(());
         }
@@ -186,7 +187,7 @@ impl Feed {
             }
             Event::Begin(begin) => {
                 self.open = Some(gtid_of(&begin).map_err(unreadable)?);
-                (self.is_at_decision, self.rest_length) =
+                (self.is_at_internal, self.rest_length) =
                     (false, begin.length - event.len() as u64);
                 self.has_dropped = false;
                 self.open_bytes = event.len();
@@ -220,12 +221,15 @@ impl Feed {
             && schemas.iter().all(is_open)
     }
 
-    /// Whether the event belongs to a commit decision row. It is hidden: clients fail on a table that they cannot see.
-    fn is_of_decision(&mut self, found: &Event<'_>, event: &[u8]) -> bool {
+    /// Whether the event belongs to a row of an internal table. It is hidden: clients fail on a table that they cannot see.
+    fn is_of_internal_row(&mut self, found: &Event<'_>, event: &[u8]) -> bool {
         if let Event::Table { schema, table } = found {
-            self.is_at_decision = (*schema, *table) == (SCHEMA.as_bytes(), DECISIONS.as_bytes());
+            self.is_at_internal = *schema == SCHEMA.as_bytes()
+                && [DECISIONS, ROW_MOVES]
+                    .iter()
+                    .any(|it| it.as_bytes() == *table);
         }
-        self.is_at_decision && EventHeader::parse(event).is_ok_and(|it| it.kind.is_of_rows())
+        self.is_at_internal && EventHeader::parse(event).is_ok_and(|it| it.kind.is_of_rows())
     }
 
     fn leave_out(&mut self, event: &[u8]) {

@@ -9,11 +9,11 @@ use vt_sql::value::hex;
 use vt_wire::ServerStatus;
 use vt_wire::result_set::TextResult;
 
-use super::{COMMIT, Transaction};
+use super::{COMMIT, ROLLBACK, Transaction};
 use crate::backend::{Request, Target, Worker, internal};
 use crate::error::RouterError;
 use crate::state::variables::Mode;
-use crate::state::{Joined, Role, State};
+use crate::state::{Joined, Role, State, TransactionEnd};
 
 /// The session's transaction mode, or else that of these keyspaces. `None` if neither has set one.
 pub fn chosen_mode<'a>(
@@ -176,13 +176,29 @@ pub(super) async fn end(worker: &Worker, state: &mut State) -> Result<(), Router
 
 /// Commits one connection's transaction in one phase, with COMMIT or, for an XA branch, XA COMMIT ONE PHASE.
 pub(super) async fn commit_alone(worker: &Worker, state: &mut State) -> Result<(), RouterError> {
+    let sql = state
+        .xid()
+        .map(|it| format!("XA COMMIT {} ONE PHASE", literal(it)));
+    let sql = sql.as_deref().unwrap_or(COMMIT);
+    end_alone(worker, state, sql, TransactionEnd::Commit).await
+}
+
+/// Rolls back one connection's transaction, which is not prepared.
+pub(super) async fn roll_back_alone(worker: &Worker, state: &mut State) -> Result<(), RouterError> {
+    let sql = state.xid().map(|it| format!("XA ROLLBACK {}", literal(it)));
+    let sql = sql.as_deref().unwrap_or(ROLLBACK);
+    end_alone(worker, state, sql, TransactionEnd::Rollback).await
+}
+
+async fn end_alone(
+    worker: &Worker,
+    state: &mut State,
+    sql: &str,
+    how: TransactionEnd,
+) -> Result<(), RouterError> {
     end(worker, state).await?;
-    let sql = match state.xid() {
-        Some(xid) => format!("XA COMMIT {} ONE PHASE", literal(xid)),
-        None => COMMIT.to_owned(),
-    };
-    let mut request = step(&sql, state)?;
-    request.ends_transaction = Some(crate::state::TransactionEnd::Commit);
+    let mut request = step(sql, state)?;
+    request.ends_transaction = Some(how);
     let done = internal::run(worker, state, &mut request).await;
     done.map(drop).map_err(internal::error_of)
 }

@@ -3,6 +3,8 @@
 
 use std::rc::Rc;
 
+use vt_planner::sharding::Isolation;
+
 use crate::pool::settings::Settings;
 
 pub(super) const ISOLATION: &[u8] = b"transaction_isolation";
@@ -78,12 +80,22 @@ impl Characteristics {
         level_of(self.at_start.as_deref().filter(|_| is_open).unwrap_or(now))
     }
 
-    pub fn is_below_repeatable_read(&self, now: &Settings, is_open: bool) -> bool {
+    /// The level of the open or next transaction, or the statement that has chosen it.
+    fn level<'a>(&'a self, now: &'a Settings, is_open: bool) -> &'a [u8] {
         let chosen = self.chosen.iter().rfind(|it| sets_level(it));
-        mentions(
-            chosen.map_or(self.session_level(now, is_open), Vec::as_slice),
-            b"COMMITTED",
-        )
+        chosen.map_or(self.session_level(now, is_open), Vec::as_slice)
+    }
+
+    pub fn allows_dirty_reads(&self, now: &Settings, is_open: bool) -> bool {
+        mentions(self.level(now, is_open), b"UNCOMMITTED")
+    }
+
+    pub fn isolation(&self, now: &Settings, is_open: bool) -> Isolation {
+        match self.level(now, is_open) {
+            level if mentions(level, b"COMMITTED") => Isolation::ReadCommitted,
+            level if mentions(level, b"SERIALIZABLE") => Isolation::Serializable,
+            _ => Isolation::RepeatableRead,
+        }
     }
 
     /// The SET TRANSACTION statements for a joining connection with the variables `now`. `is_read_only` is `None`
@@ -131,8 +143,8 @@ mod tests {
         assert_eq!(joining(&known, &session(READ_ONLY, "ON")), "READ WRITE");
         let later = session(ISOLATION, "READ-COMMITTED");
         assert_eq!(joining(&known, &later), "ISOLATION LEVEL REPEATABLE READ");
-        assert!(!known.is_below_repeatable_read(&later, true));
-        assert!(known.is_below_repeatable_read(&later, false));
+        assert_eq!(known.isolation(&later, true), Isolation::RepeatableRead);
+        assert_eq!(known.isolation(&later, false), Isolation::ReadCommitted);
     }
 
     #[test]

@@ -33,6 +33,13 @@ impl Transaction {
         (request, committer): (&mut Request, Committer),
         answer: &mut Vec<u8>,
     ) -> Result<(Summary, bool), Failure> {
+        if !self.moves.is_empty() && commits(worker, own, request).await.unwrap_or(true) {
+            let counting = std::mem::take(&mut self.moves).count(worker, own, &mut self.others);
+            if let Err(error) = Box::pin(counting).await {
+                self.roll_back_with_error(worker, own);
+                return Err(error.into());
+            }
+        }
         self.enlist_readers(own);
         let chosen = self.protocol(own);
         let unlocks_nothing =
@@ -215,7 +222,7 @@ impl Transaction {
         let result = self.run_first(worker, own, request, answer).await;
         let is_misspelt = |it: &Summary| it.error == Some(SYNTAX_ERROR) && it.results == 0;
         if !result.as_ref().is_ok_and(is_misspelt) {
-            self.release_others(worker);
+            self.roll_back_others(worker, None).await;
         }
         result
     }

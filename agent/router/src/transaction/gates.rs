@@ -2,7 +2,6 @@
 //! meanwhile, by locking the gate row of each replica set with the router's own account.
 
 use std::collections::BTreeSet;
-use std::rc::Rc;
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
@@ -87,18 +86,11 @@ impl Transaction {
 }
 
 fn gate(worker: &Worker, own: &State) -> State {
-    let process = &own.process;
-    let mut state = OwnAccount { worker, process }.session();
-    let limits = [
-        ("innodb_lock_wait_timeout", WAIT_MAX.as_secs()),
-        ("wait_timeout", SILENCE_SECONDS_MAX),
-    ];
-    state.common.settings = Rc::new(
-        limits
-            .map(|it| (it.0.into(), it.1.to_string().into()))
-            .into(),
-    );
-    state
+    let [wait, silence] = [WAIT_MAX.as_secs(), SILENCE_SECONDS_MAX].map(|it| it.to_string());
+    OwnAccount::of(worker, own).session_with(&[
+        ("innodb_lock_wait_timeout", wait.as_bytes()),
+        ("wait_timeout", silence.as_bytes()),
+    ])
 }
 
 /// Waits for the XA branches that are prepared now: the lock that blocks atomic commits can be free before their

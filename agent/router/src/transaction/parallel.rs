@@ -10,12 +10,12 @@ use std::time::Instant;
 use vt_sql::Traits;
 use vt_wire::error_code;
 
+use super::Transaction;
 use super::participants::{Joining, join, lend};
-use super::{ROLLBACK, Transaction};
 use crate::backend::diagnostics::{Diagnostics, conditions};
 use crate::backend::sink::Sink;
 use crate::backend::streams::{Feed, Streams};
-use crate::backend::{Failure, Request, Worker, internal, settle, single};
+use crate::backend::{Failure, Request, Worker, single};
 use crate::error::{RouterError, TRANSACTION_LOST};
 use crate::net::socket::Channel;
 use crate::observe::metrics::QueryKind;
@@ -88,27 +88,6 @@ impl Transaction {
             (None, Ok(read)) => Ok((read, diagnostics)),
             (failure, _) => Err(failure.unwrap_or(RouterError::Interrupted.into())),
         }
-    }
-
-    /// Ends a transaction that has only read, at all participants at once. Their connections need no reset afterwards.
-    pub async fn end_reading(&mut self, worker: &Worker, own: &mut State) {
-        let others = self.others.iter_mut().map(|it| &mut it.state);
-        let open = [own]
-            .into_iter()
-            .chain(others)
-            .filter(|it| it.is_in_transaction());
-        let rollbacks = open.map(|state| {
-            Box::pin(async move {
-                if internal::run_here(worker, state, ROLLBACK.as_bytes())
-                    .await
-                    .is_err()
-                {
-                    settle::release(worker, state);
-                }
-            })
-        });
-        finish(rollbacks.collect(), false).await;
-        self.release_others(worker);
     }
 
     fn lanes(

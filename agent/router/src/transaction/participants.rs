@@ -17,7 +17,9 @@ use super::branches::commit_alone;
 use super::branches::run_step;
 use super::parallel::finish;
 use super::pending::Effect;
+use super::savepoints::ON_JOINING;
 use super::{ROLLBACK, Transaction};
+use crate::backend::own_account::WITHOUT_INTERNAL_TABLE;
 use crate::backend::sink::Sink;
 use crate::backend::{Failure, PreparedUse, Request, Target, Worker, internal, settle, single};
 use crate::error::RouterError;
@@ -33,9 +35,6 @@ const BEGIN_UNCOMMITTED: [&[u8]; 2] = [
     b"SET TRANSACTION ISOLATION LEVEL READ UNCOMMITTED",
     b"START TRANSACTION",
 ];
-
-/// MySQL's errors for a missing privilege, schema and table.
-const WITHOUT_RECEIPTS: [ErrorCode; 3] = [1142, 1049, 1146];
 
 #[derive(Default)]
 pub(super) struct Joining {
@@ -129,7 +128,7 @@ impl Transaction {
         let both = first.zip(target).filter(|_| is_part);
         let joined =
             both.and_then(|(first, target)| self.role_at(worker, own, (id, first), target));
-        let statements = match joined.as_ref().and_then(|it| it.xid.as_ref()) {
+        let mut statements = match joined.as_ref().and_then(|it| it.xid.as_ref()) {
             Some(xid) => [
                 self.before_beginning(own),
                 self.start.statements_of_branch(xid),
@@ -137,6 +136,9 @@ impl Transaction {
             .concat(),
             None => self.plain_joining(own),
         };
+        if !statements.is_empty() && self.has_savepoints() && !self.reads_uncommitted() {
+            statements.extend(ON_JOINING.map(<[u8]>::to_vec));
+        }
         Joining {
             statements,
             joined,
@@ -237,7 +239,7 @@ impl Transaction {
         } else if error == Some(error_code::LOCK_DEADLOCK) {
             // Ignore a failed ROLLBACK: the connection is then lost, which also ends the transaction.
             let _ = internal::run_here(worker, own, ROLLBACK.as_bytes()).await;
-            self.release_others(worker);
+            self.roll_back_others(worker, None).await;
         }
     }
 
@@ -270,7 +272,7 @@ impl Transaction {
                 let receipt = Xid { id, number: 0, decider }.insert_receipt();
                 let confirmed = match run_step(worker, state, &receipt).await {
                     // An agent of an earlier release may not have made the table yet.
-                    Err(error) if WITHOUT_RECEIPTS.contains(&error.code()) => return,
+                    Err(error) if WITHOUT_INTERNAL_TABLE.contains(&error.code()) => return,
                     Err(error) => Err(error),
                     Ok(_) => run_step(worker, state, "COMMIT AND NO CHAIN NO RELEASE").await,
                 };

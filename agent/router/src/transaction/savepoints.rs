@@ -1,17 +1,22 @@
 //! Savepoints across all participants: the client's, and the router's own, which undoes a statement that fails in one
-//! of its shards.
+//! of its shards. Rolling back to one keeps the locks and the snapshot of every participant, as on one server.
 
 use vt_proto::ids::ReplicaSetName;
+use vt_sql::Kind;
 use vt_wire::error_code::ErrorCode;
 
 use super::{Transaction, first_name};
 use crate::analysis::analyse;
+use crate::backend::deferred::ENLIST_INNODB;
 use crate::backend::sink::Sink;
 use crate::backend::{Failure, Request, Savepoint, Worker, deferred, internal, settle};
 use crate::error::RouterError;
 use crate::state::{Broken, State, Xa};
 
 const NO_SUCH_SAVEPOINT: ErrorCode = 1305;
+/// A participant that joins after a savepoint lacks that one, and rolls back to its own instead.
+pub(super) const ON_JOINING: [&[u8]; 2] = [ENLIST_INNODB, b"SAVEPOINT `vitrail joined`"];
+const BACK_TO_JOINING: &[u8] = b"ROLLBACK TO `vitrail joined`";
 
 /// The transaction's state before a statement, to be restored if the statement is rolled back.
 pub struct BeforeStatement {
@@ -27,6 +32,24 @@ pub(super) fn needs_beginning(own: &State, request: &Request) -> bool {
 }
 
 impl Transaction {
+    pub(super) fn has_savepoints(&self) -> bool {
+        self.start.has_savepoints
+    }
+
+    /// Call before a savepoint that must keep the locks which the session's own connection takes afterwards.
+    pub async fn before_savepoint(
+        &mut self,
+        worker: &Worker,
+        own: &mut State,
+    ) -> Result<(), Failure> {
+        if own.has_written || !own.is_in_transaction() {
+            return Ok(());
+        }
+        let mut request = internal::beginning(ENLIST_INNODB, own, own.lease_target().as_ref())?;
+        request.may_wait = true;
+        internal::run(worker, own, &mut request).await.map(drop)
+    }
+
     pub(super) async fn begin_for_savepoint(
         &mut self,
         worker: &Worker,
@@ -51,6 +74,11 @@ impl Transaction {
         what: Savepoint,
     ) -> Result<(), RouterError> {
         let analysis = analyse(sql, &own.common.lex)?;
+        if let Kind::RollbackToSavepoint { name } = analysis.first.kind
+            && self.start.is_before_all(&name.name_of(sql))
+        {
+            self.roll_back_others(worker, None).await;
+        }
         for mut participant in std::mem::take(&mut self.others) {
             let state = &mut participant.state;
             if !state.is_in_transaction() {
@@ -62,14 +90,16 @@ impl Transaction {
             request.target = state.lease_target();
             request.may_wait = what == Savepoint::BeforeStatement;
             let done = internal::run(worker, state, &mut request).await;
-            match (done.map_err(internal::error_of), what) {
-                // The participant joined after the savepoint, so all its work is rolled back.
-                (Err(error), Savepoint::RollBack) if error.code() == NO_SUCH_SAVEPOINT => {
-                    settle::release(worker, state);
-                }
+            let mut done = done.map_err(internal::error_of);
+            let lacks_it = |it: &RouterError| it.code() == NO_SUCH_SAVEPOINT;
+            if what == Savepoint::RollBack && done.as_ref().is_err_and(lacks_it) {
+                done = internal::run_here(worker, state, BACK_TO_JOINING).await;
+                state.has_written = false;
+            }
+            match done {
                 // Fail the whole transaction: this participant's work is lost, or can no longer be split at the
                 // savepoint.
-                (Err(error), _) if error.code() != NO_SUCH_SAVEPOINT => {
+                Err(error) if what == Savepoint::RollBack || !lacks_it(&error) => {
                     let replica_set = participant.replica_set.to_string();
                     settle::release(worker, state);
                     settle::release(worker, own);

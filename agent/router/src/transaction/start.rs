@@ -14,7 +14,7 @@ use crate::backend::route::{find_set, needs_keyspace};
 use crate::backend::{Failure, Request, Target, Worker, internal, settle};
 use crate::state::State;
 
-/// A transaction with more savepoints is not moved, and other replica sets join it without its savepoints.
+/// A transaction with more savepoints is not moved.
 const SAVEPOINTS_MAX: usize = 32;
 
 #[derive(Debug, Default)]
@@ -23,17 +23,18 @@ pub(super) struct Start {
     has_snapshot: bool,
     /// Participants join without a snapshot for now, because the router is about to open all snapshots together.
     opens_later: bool,
-    /// Each savepoint's name and SQL, oldest first. Kept only while the transaction is unused or has a snapshot.
+    /// Whether the client has set a savepoint.
+    pub(super) has_savepoints: bool,
+    /// The name and SQL of each savepoint that was set before the transaction used a table, oldest first.
     savepoints: Vec<(Vec<u8>, Vec<u8>)>,
     /// The value of `State::answered` when the transaction was last known to have used no keyspace.
     unused_at: Option<u64>,
-    /// The value of `State::answered` right after BEGIN.
+    /// The value of `State::answered` right after BEGIN, or after the savepoints that directly followed it.
     begun_at: Option<u64>,
 }
 
 impl Start {
-    /// The statements that start the transaction at one more server; `begin` is START TRANSACTION with its access mode. A server without
-    /// the savepoints would have to leave the transaction at ROLLBACK TO SAVEPOINT, and would lose its snapshot.
+    /// The statements that start the transaction at one more server; `begin` is START TRANSACTION with its access mode.
     pub(super) fn statements(&self, begin: &[u8]) -> Vec<Vec<u8>> {
         let snapshot: &[u8] = match (
             self.has_snapshot && !self.opens_later,
@@ -43,17 +44,21 @@ impl Start {
             (true, false) => b" WITH CONSISTENT SNAPSHOT",
             (true, true) => b", WITH CONSISTENT SNAPSHOT",
         };
-        let mut all = vec![[begin, snapshot].concat()];
-        all.extend(self.savepoints.iter().map(|(_, sql)| sql.clone()));
-        all
+        vec![[begin, snapshot].concat()]
     }
 
     /// The statements that start an XA branch of the transaction. XA START opens no snapshot, so a read does.
     pub(super) fn statements_of_branch(&self, xid: &Xid) -> Vec<Vec<u8>> {
         let mut all = vec![format!("XA START {}", literal(xid)).into_bytes()];
         all.extend((self.has_snapshot && !self.opens_later).then(|| open_snapshot().into_bytes()));
-        all.extend(self.savepoints.iter().map(|(_, sql)| sql.clone()));
         all
+    }
+
+    /// Whether a ROLLBACK TO this savepoint goes back to before the first use of a table. MySQL then gives up all locks
+    /// and the snapshot.
+    pub(super) fn is_before_all(&self, name: &[u8]) -> bool {
+        let mut early = self.savepoints.iter();
+        !self.has_snapshot && early.any(|it| it.0.eq_ignore_ascii_case(name))
     }
 
     /// Records that the router has opened consistent snapshots for a transaction that it began without them.
@@ -62,7 +67,7 @@ impl Start {
     }
 
     /// Records a successful statement. False if it may have done something that cannot be replayed on another server.
-    fn follow(&mut self, kind: &Kind, sql: &[u8]) -> bool {
+    fn follow(&mut self, kind: &Kind, sql: &[u8], is_early: bool) -> bool {
         let name = match kind {
             Kind::Begin(begin) => {
                 *self = Self::default();
@@ -83,14 +88,15 @@ impl Start {
         match (kind, at) {
             (Kind::Savepoint { .. }, _) => {
                 self.savepoints.retain(|it| it.0 != name);
-                self.savepoints.push((name, sql.to_vec()));
+                self.savepoints
+                    .extend(is_early.then(|| (name, sql.to_vec())));
             }
             (Kind::RollbackToSavepoint { .. }, Some(at)) => self.savepoints.truncate(at + 1),
             (_, Some(at)) => self.savepoints.truncate(at),
             (_, None) => {}
         }
         if self.savepoints.len() > SAVEPOINTS_MAX {
-            *self = Self::default();
+            self.savepoints.clear();
             return false;
         }
         true
@@ -98,6 +104,12 @@ impl Start {
 }
 
 impl Transaction {
+    /// The statements that bring a transaction that has used no keyspace to where it is.
+    fn beginning_again(&self, own: &State) -> Vec<Vec<u8>> {
+        let savepoints = self.start.savepoints.iter().map(|it| it.1.clone());
+        self.beginning(own).into_iter().chain(savepoints).collect()
+    }
+
     /// Whether a transaction is open that has used no keyspace yet.
     pub(super) fn is_unused(&self, own: &State) -> bool {
         self.start.unused_at == Some(own.answered)
@@ -119,7 +131,7 @@ impl Transaction {
         target: Option<Target>,
     ) -> Result<(), Failure> {
         self.start.opens_later = true;
-        let beginning = self.beginning(own);
+        let beginning = self.beginning_again(own);
         self.roll_back_first(worker, own).await;
         let target = if own.is_bound() {
             own.lease_target()
@@ -132,10 +144,15 @@ impl Transaction {
         Ok(())
     }
 
+    /// Whether nothing but savepoints had followed BEGIN when `State::answered` had this value.
+    fn has_only_begun(&self, answered: u64) -> bool {
+        self.start.begun_at == Some(answered) && self.others.is_empty()
+    }
+
     /// Whether queries may read a snapshot that an earlier statement of the client has started.
     #[must_use]
     pub fn may_have_snapshot(&self, own: &State) -> bool {
-        let is_new = self.start.begun_at == Some(own.answered) && !self.start.has_snapshot;
+        let is_new = self.has_only_begun(own.answered) && !self.start.has_snapshot;
         own.is_in_transaction()
             && !(self.is_implicit || is_new || self.is_below_repeatable_read(own))
     }
@@ -165,14 +182,19 @@ impl Transaction {
         if !own.is_in_transaction() {
             if self.start.has_snapshot
                 || self.start.unused_at.is_some()
-                || !self.start.savepoints.is_empty()
+                || self.start.has_savepoints
             {
                 self.start = Start::default();
             }
             return;
         }
         let may_begin = request.traits.intersects(Traits::IMPLICIT_COMMIT);
-        let keeps_savepoint = self.start.has_snapshot && request.savepoint.is_some();
+        let is_clients_savepoint = request.savepoint.is_some() && !request.may_wait;
+        let is_early = is_clients_savepoint && self.has_only_begun(own.answered.wrapping_sub(1));
+        if is_early {
+            self.start.begun_at = Some(own.answered);
+        }
+        let keeps_savepoint = is_early || is_clients_savepoint && !self.start.savepoints.is_empty();
         let (mut is_unused, mut is_harmless) = (was_unused, request.is_read_only);
         if is_done
             && (may_begin || keeps_savepoint || was_unused && !is_harmless)
@@ -180,7 +202,9 @@ impl Transaction {
         {
             let statement = classify(sql, &own.common.lex);
             if statement.rest.is_none() {
-                is_harmless |= self.start.follow(&statement.kind, sql);
+                is_harmless |= self
+                    .start
+                    .follow(&statement.kind, sql, was_unused || is_early);
                 if matches!(statement.kind, Kind::Begin(_)) {
                     (is_unused, self.start.begun_at) = (true, Some(own.answered));
                 }
@@ -190,9 +214,7 @@ impl Transaction {
             && is_harmless
             && (request.is_detour || !needs_keyspace(&worker.topology.load(), own, request));
         self.start.unused_at = is_unused.then_some(own.answered);
-        if !is_unused && !self.start.has_snapshot {
-            self.start.savepoints.clear();
-        }
+        self.start.has_savepoints |= request.savepoint.is_some();
     }
 
     /// Moves a transaction that has not used any keyspace yet to the replica set that the request needs.
@@ -206,7 +228,7 @@ impl Transaction {
             return Ok(());
         }
         // Get the statements that begin the client's own transaction, even if this request is a vindex lookup.
-        let beginning = self.beginning(own);
+        let beginning = self.beginning_again(own);
         let mut moved = own.fork();
         for sql in &beginning {
             if let Err(failure) = run_beside(worker, &mut moved, sql, request).await {
@@ -260,7 +282,7 @@ mod tests {
 
     fn follow(start: &mut Start, sql: &str) -> bool {
         let statement = classify(sql.as_bytes(), &LexOptions::default());
-        start.follow(&statement.kind, sql.as_bytes())
+        start.follow(&statement.kind, sql.as_bytes(), true)
     }
 
     #[test]
@@ -281,8 +303,10 @@ mod tests {
         }
         assert_eq!(
             start.statements(b"START TRANSACTION READ ONLY").join(&b';'),
-            b"START TRANSACTION READ ONLY, WITH CONSISTENT SNAPSHOT;SAVEPOINT b;SAVEPOINT `A`"
+            b"START TRANSACTION READ ONLY, WITH CONSISTENT SNAPSHOT"
         );
+        let kept = Vec::from_iter(start.savepoints.iter().map(|it| &it.1[..]));
+        assert_eq!(kept.join(&b';'), b"SAVEPOINT b;SAVEPOINT `A`");
         assert!(!follow(&mut start, "DELETE FROM t"));
         assert!(follow(&mut start, "BEGIN"));
         let plain = start.statements(b"START TRANSACTION");

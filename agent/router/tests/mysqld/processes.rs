@@ -59,6 +59,7 @@ async fn wait_for_server(admin: &mut Conn, part: &str, wanted: bool) {
 #[tokio::test(flavor = "multi_thread")]
 async fn kill_query_ends_the_statement_but_not_the_session() {
     let server = Mysqld::start().await;
+    a_statement_that_waits_for_a_primary_can_be_killed(&server).await;
     let router = TestRouter::start(&server, |_| {});
     let mut killer = router.connect().await;
     for is_pinned in [false, true] {
@@ -142,10 +143,8 @@ async fn kill_ends_a_session_and_its_statement_on_the_server() {
     .unwrap();
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn a_statement_that_waits_for_a_primary_can_be_killed() {
-    let server = Mysqld::start().await;
-    let router = TestRouter::start(&server, |_| {});
+async fn a_statement_that_waits_for_a_primary_can_be_killed(server: &Mysqld) {
+    let router = TestRouter::start(server, |_| {});
     let mut killer = router.connect().await;
     let mut app = router.connect().await;
     router
@@ -316,32 +315,29 @@ async fn slow_statements_are_logged_without_their_literals() {
         config.log_one_of = NonZeroU32::new(1);
     });
     let mut app = router.connect().await;
-    app.query_drop("SELECT 'quick'").await.unwrap();
-    app.query_drop("SELECT SLEEP(0.4), 'secret' FROM DUAL")
+    app.query_drop("SELECT 'quick literal'").await.unwrap();
+    app.query_drop("SELECT SLEEP(0.4) AS watched, 'secret' FROM DUAL")
         .await
         .unwrap();
-    app.exec_drop("SELECT SLEEP(?)", (0.4,)).await.unwrap();
+    app.exec_drop("SELECT SLEEP(?) AS watched", (0.4,))
+        .await
+        .unwrap();
     // A statement is logged after its response, but before the next statement's response.
     for _ in 0..2 {
-        app.query_drop("SELECT 'quick'").await.unwrap();
+        app.query_drop("SELECT 'quick literal'").await.unwrap();
     }
     let text = String::from_utf8(log.0.lock().unwrap().clone()).unwrap();
-    let lines: Vec<&str> = text
-        .lines()
-        .filter(|line| line.contains("slow statement"))
-        .collect();
-    let slept = |line: &str| line.to_ascii_lowercase().contains("sleep");
-    assert!(
-        lines.iter().filter(|line| slept(line)).count() >= 2,
-        "{text}"
-    );
+    // Other tests of this process write to the same log.
+    let is_own = |line: &&str| line.contains("slow statement") && line.contains("watched");
+    let lines: Vec<&str> = text.lines().filter(is_own).collect();
+    assert!(lines.len() >= 2, "{text}");
     for line in lines {
         assert!(
             !line.contains("secret") && line.contains("user=app"),
             "{line}"
         );
     }
-    assert!(!text.contains("quick"));
+    assert!(!text.contains("quick literal"));
     // The fast statements are logged as samples, also without their literals.
     let is_sample = |line: &&str| line.contains("sampled statement");
     let mut samples = text.lines().filter(is_sample);

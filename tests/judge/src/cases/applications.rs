@@ -104,7 +104,10 @@ fn planned(sql: &str, world: &World) -> Result<(), String> {
         let answer = match question {
             Question::Types(_) => Answer::Types(Vec::new()),
             Question::Estimates(_) => Answer::Estimates(Vec::new()),
-            Question::Probe(_) | Question::Snapshot | Question::LockLookup(_) => Answer::Nothing,
+            Question::Probe(_)
+            | Question::Snapshot
+            | Question::LockLookup(_)
+            | Question::WatchMoves(_) => Answer::Nothing,
             Question::Numbers { .. } => Answer::Numbers(1),
             Question::Rows(_)
             | Question::Lookup(_)

@@ -5,6 +5,7 @@ use std::cell::{Cell, RefCell};
 use crate::sharding::catalog::column::Column;
 use crate::sharding::catalog::sequence::Sequence;
 use crate::sharding::limits::ROWS_ASKED_MAX;
+use crate::sharding::plan::moves::MovingRows;
 use crate::sharding::plan::probe::{Estimate, Explain, Probe};
 use crate::sharding::plan::query::Query;
 use crate::sharding::plan::types::TypeProbe;
@@ -83,6 +84,11 @@ impl<'a> QuestionLog<'a> {
         self.count.get()
     }
 
+    /// Counts as a question: a pass has left the statement's text as it is, but has changed its plan.
+    pub fn note_effect(&self) {
+        self.count.update(|it| it + 1);
+    }
+
     pub fn note_pass(&self, name: &'static str) {
         let mut passes = self.passes.borrow_mut();
         if !passes.contains(&name) {
@@ -145,6 +151,10 @@ impl<'a> QuestionLog<'a> {
             Answer::Rows(rows) => Ok(rows),
             _ => Err(Refusal::Confused),
         }
+    }
+
+    pub fn watch_moves(&self, rows: MovingRows) -> Result<(), Refusal> {
+        self.ask(Question::WatchMoves(rows), true).map(drop)
     }
 
     /// Makes all later reads of the statement use one snapshot.

@@ -13,9 +13,9 @@ use vt_vschema::vindex::{Destination, KeyspaceId};
 
 use super::column_values::reported_id;
 use super::enum_errors;
-use super::locks::Locks;
 use crate::sharding::context::Statement;
 use crate::sharding::limits::KEYS_PER_STATEMENT;
+use crate::sharding::plan::query::source::QueryBuilder;
 use crate::sharding::plan::query::{Item, Query};
 use crate::sharding::refusal::{Refusal, construct};
 use crate::sharding::select::hidden_members;
@@ -35,8 +35,6 @@ pub struct Change<'s, 'a> {
     assigned: Vec<(Vec<u8>, NodeId)>,
     /// The indexes in `assigned` of the values that the locking query computes.
     asked: Vec<usize>,
-    /// The locking clauses for the query that finds the rows.
-    pub locks: Locks,
 }
 
 /// A row that the statement changes, as literals.
@@ -111,12 +109,16 @@ impl<'s, 'a> Change<'s, 'a> {
             identity,
             assigned,
             asked,
-            locks: Locks::default(),
         };
         if !is_joined && !change.asked.is_empty() {
             change.check_order()?;
         }
         Ok(change)
+    }
+
+    /// The values that identify each of these rows, and their columns.
+    pub fn keys<'r>(&self, rows: &[MatchedRow<'r>]) -> (&[String], Vec<&'r [Vec<u8>]>) {
+        (&self.identity, rows.iter().map(|it| it.identity).collect())
     }
 
     pub fn is_delete(&self) -> bool {
@@ -168,20 +170,29 @@ impl<'s, 'a> Change<'s, 'a> {
         let statement = self.statement;
         let alias = self.alias();
         let column = |name: &String| [&alias[..], b".", &quoted(name.as_bytes())].concat();
-        let identity = self.identity.iter().map(column);
-        let asked = self.asked.iter();
-        let asked = asked.map(|it| self.locks.text(statement, self.assigned[*it].1));
-        let list: Vec<_> = identity
-            .chain(asked)
-            .chain(more.iter().map(column))
-            .collect();
+        let identity = Vec::from_iter(self.identity.iter().map(column));
+        let (tree, mut query) = (statement.tree, statement.source().query());
+        if let Some(with) = tree.child(tree.root(), |it| matches!(it, NodeKind::With { .. })) {
+            query.node(with).text(" ");
+        }
+        query.text("SELECT ").text(identity.join(&b", "[..]));
+        for index in &self.asked {
+            query.text(", ").node(self.assigned[*index].1);
+        }
+        for (place, name) in more.iter().enumerate() {
+            query.text(", ").text(column(name));
+            // ORDER BY could not tell two items of one name apart.
+            if self.identity.contains(name) {
+                query.text(format!(" AS vt_again{place}"));
+            }
+        }
+        self.add_clauses(&mut query)?;
         let columns = self.used.columns(statement);
         let targets = self.asked.iter().map(|it| &self.assigned[*it].0);
         let mut items = Item::all(columns, &self.identity);
         items.extend(targets.map(|it| Item::Computed(self.used.column(statement, it).cloned())));
         items.extend(Item::all(columns, more));
-        let query = self.query(&list.join(&b", "[..]))?;
-        Ok(Query::of(statement.tree, statement.sql, query, items))
+        Ok(query.finish(items))
     }
 
     /// Parses the result of [`Change::rows_query`], which has `more` extra columns.
@@ -277,16 +288,10 @@ impl<'s, 'a> Change<'s, 'a> {
         })
     }
 
-    /// Builds the query that selects `list` from the rows that the statement matches, and locks them.
-    fn query(&self, list: &[u8]) -> Result<Vec<u8>, Refusal> {
-        let statement = self.statement;
-        let tree = statement.tree;
+    /// Adds the clauses that select the rows which the statement matches, and lock them.
+    fn add_clauses(&self, query: &mut QueryBuilder<'_>) -> Result<(), Refusal> {
+        let tree = self.statement.tree;
         let root = tree.root();
-        let part = |is_wanted: fn(NodeKind) -> bool| {
-            let node = tree.child(root, is_wanted);
-            node.map(|it| [b" ", &self.locks.text(statement, it)[..]].concat())
-                .unwrap_or_default()
-        };
         let mut sorts = tree.items(root, NodeKind::OrderBy);
         let is_number = |it: NodeId| tree.kind(tree.bare(it)) == NodeKind::Literal(Literal::Number);
         if sorts.any(|sort| tree.children(sort).any(is_number)) {
@@ -294,29 +299,26 @@ impl<'s, 'a> Change<'s, 'a> {
                 "an UPDATE or DELETE over several shards with a number in ORDER BY; name the column instead",
             );
         }
-        let with = part(|it| matches!(it, NodeKind::With { .. }));
-        Ok([
-            with.trim_ascii(),
-            if with.is_empty() { b"" } else { b" " },
-            b"SELECT ",
-            list,
-            b" FROM",
-            &self.from(),
-            &part(|it| it == NodeKind::Where),
-            &part(|it| it == NodeKind::OrderBy),
-            &part(|it| matches!(it, NodeKind::Limit { .. })),
-            self.locks.clause(),
-        ]
-        .concat())
+        for node in tree.children(root) {
+            match tree.kind(node) {
+                NodeKind::From => match self.table_with_partitions(node) {
+                    Some(table) => query.text(" FROM ").text(table),
+                    None => query.text(" FROM ").node(node),
+                },
+                NodeKind::Where | NodeKind::OrderBy | NodeKind::Limit { .. } => {
+                    query.text(" ").node(node)
+                }
+                _ => continue,
+            };
+        }
+        query.locks_of_write();
+        Ok(())
     }
 
-    /// The FROM clause for the SELECT. DELETE has PARTITION after the alias, but SELECT needs it before.
-    fn from(&self) -> Vec<u8> {
+    /// DELETE has PARTITION after the alias, but SELECT needs it before. `None` if `from` can stay as it is.
+    fn table_with_partitions(&self, from: NodeId) -> Option<Vec<u8>> {
         let statement = self.statement;
         let tree = statement.tree;
-        let Some(from) = tree.child(tree.root(), |it| it == NodeKind::From) else {
-            return Vec::new();
-        };
         let has_partitions = tree
             .children(from)
             .any(|it| tree.child(it, |it| it == NodeKind::Partitions).is_some());
@@ -324,20 +326,13 @@ impl<'s, 'a> Change<'s, 'a> {
             .child(tree.root(), |it| it == NodeKind::Targets)
             .is_some();
         if !self.is_delete() || has_targets || !has_partitions {
-            return [b" ", &self.locks.text(statement, from)[..]].concat();
+            return None;
         }
         let parts = tree.children(from).flat_map(|it| tree.children(it));
         let partitions = parts.filter(|it| tree.kind(*it) == NodeKind::Partitions);
         let partitions = partitions.flat_map(|it| [b" ", statement.text(it)].concat());
         let name = qualified(self.used.keyspace.name, &self.used.name);
-        [
-            b" ",
-            &name[..],
-            &partitions.collect::<Vec<_>>(),
-            b" AS ",
-            &self.alias(),
-        ]
-        .concat()
+        Some([name, partitions.collect(), b" AS ".to_vec(), self.alias()].concat())
     }
 
     pub fn id(&self, row: &MatchedRow<'_>) -> Result<KeyspaceId, Refusal> {

@@ -11,7 +11,7 @@ use vt_sql::{
 use super::insert::Insert;
 use super::insert_rows::InsertRows;
 use crate::sharding::context::Statement;
-use crate::sharding::plan::query::{Item, Query};
+use crate::sharding::plan::query::Item;
 use crate::sharding::refusal::{Refusal, construct};
 
 /// The most values per query. They pass through a temporary table, and InnoDB allows at most 1,017 columns.
@@ -37,19 +37,16 @@ pub fn with_literals(
             .and_then(|it| insert.table.column(statement, it));
         Item::Computed(target.cloned())
     };
-    let mut splices = Splices::default();
+    let (mut splices, mut source) = (Splices::default(), statement.source().query());
     for values in values.chunks(VALUES_PER_QUERY) {
         for value in values {
             check(statement, *value)?;
         }
-        let texts: Vec<_> = values.iter().map(|it| statement.text(*it)).collect();
-        let query = [b"SELECT ", &texts.join(&b", "[..])[..]].concat();
-        let query = Query::of(
-            statement.tree,
-            statement.sql,
-            query,
-            values.iter().map(item).collect(),
-        );
+        for (place, value) in values.iter().enumerate() {
+            let lead = if place == 0 { "SELECT " } else { ", " };
+            source.text(lead).node(*value);
+        }
+        let query = source.finish(values.iter().map(item).collect());
         let rows = statement.questions.new_rows(query)?;
         let Some(row) = rows.first().filter(|it| it.len() == values.len()) else {
             return Err(Refusal::Confused);

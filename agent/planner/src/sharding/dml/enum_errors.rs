@@ -134,7 +134,7 @@ pub fn check_keys(
 }
 
 /// A locking read, because the transaction's snapshot may be older than the rows that it changes.
-fn has_row(
+pub fn has_row(
     statement: &Statement<'_>,
     table: &RoutedTable<'_>,
     condition: &[u8],

@@ -95,7 +95,7 @@ impl<'s, 'a> Batches<'s, 'a> {
     /// between batches, and it would be copied twice or never, so only a primary key column is safe then.
     fn keeps_rows_in_range(&self, column: SourceColumn<'_, '_>) -> Result<bool, Refusal> {
         let statement = self.source.insert.statement;
-        if statement.catalog.locks_sources() {
+        if statement.source().locks_all_reads() {
             return Ok(true);
         }
         let key = table::keys(statement, column.table)?.primary();

@@ -32,6 +32,8 @@ pub enum Duplicates {
     NoneSoFar,
     /// The new row's shard updates the duplicate row, so the lookup tables get no new entries.
     UpdatedInShard,
+    /// MySQL replaces a row of the same shard, whose lookup entries stay.
+    ReplacedInShard,
 }
 
 pub struct Row {

@@ -173,6 +173,7 @@ pub fn take_over(table: &KeyedTable<'_, '_>, event: &Event) -> Result<(), Refusa
         ));
     }
     table.statement.questions.skips_key_checks.set(true);
+    table.statement.questions.note_effect();
     Ok(())
 }
 

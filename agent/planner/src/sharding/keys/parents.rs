@@ -6,12 +6,12 @@ use vt_sql::{IgnoreCase, splice::qualified};
 
 use super::new_rows::{NewRows, Stored, exact};
 use super::related::KeyedTable;
-use super::unique::{by_set, list};
+use super::unique::list;
 use crate::sharding::catalog::column::Column;
 use crate::sharding::catalog::keys::ForeignKey;
 use crate::sharding::plan::Answer;
 use crate::sharding::plan::key_steps::KeyValues;
-use crate::sharding::plan::query::{Item, Query};
+use crate::sharding::plan::query::{Item, Query, by_set};
 use crate::sharding::refusal::Refusal;
 use crate::sharding::table::identity::{self, condition};
 use crate::sharding::table::shard_of;
@@ -50,17 +50,30 @@ pub fn missing(new: &NewRows<'_, '_>, keys: &[&ForeignKey]) -> Result<Option<Ref
         if parent.columns()?.is_empty() {
             return Ok(Some(no_parent()));
         }
-        let search = ParentSearch {
-            columns: parent.find(&key.parent_columns)?,
-            names: &key.parent_columns,
-            near: near.shard,
-            parent,
-        };
+        let search = ParentSearch::new(parent, key, near.shard)?;
         if !search.has_all(&Vec::from_iter(wanted.into_values()))? {
             return Ok(Some(no_parent()));
         }
     }
     Ok(None)
+}
+
+/// Locks those parents of `table` that exist and are free, for the values `wanted` of a key. `near` is a shard of the children.
+pub fn lock(
+    table: &KeyedTable<'_, '_>,
+    key: &ForeignKey,
+    near: usize,
+    wanted: BTreeSet<KeyValues>,
+) -> Result<(), Refusal> {
+    let parent = table.other(&key.parent)?;
+    if wanted.is_empty() || parent.columns()?.is_empty() {
+        return Ok(());
+    }
+    let search = ParentSearch::new(parent, key, near)?;
+    for wanted in Vec::from_iter(wanted).chunks(VALUES_PER_QUERY) {
+        search.lock(search.by_shard(wanted)?, b" FOR SHARE SKIP LOCKED")?;
+    }
+    Ok(())
 }
 
 fn exact_values(table: &KeyedTable<'_, '_>, columns: &[&Column], values: &[Vec<u8>]) -> KeyValues {
@@ -77,12 +90,21 @@ struct ParentSearch<'s, 'a> {
     near: usize,
 }
 
-impl<'a> ParentSearch<'_, 'a> {
+impl<'s, 'a> ParentSearch<'s, 'a> {
+    fn new(parent: KeyedTable<'s, 'a>, key: &'s ForeignKey, near: usize) -> Result<Self, Refusal> {
+        parent.statement.questions.relies_on_locks.set(true);
+        Ok(ParentSearch {
+            columns: parent.find(&key.parent_columns)?,
+            names: &key.parent_columns,
+            near,
+            parent,
+        })
+    }
+
     fn has_all(&self, wanted: &[KeyValues]) -> Result<bool, Refusal> {
-        self.parent.statement.questions.relies_on_locks.set(true);
         let exact = |values: &[Vec<u8>]| exact_values(&self.parent, &self.columns, values);
         for wanted in wanted.chunks(VALUES_PER_QUERY) {
-            let found = self.lock(self.by_shard(wanted)?)?;
+            let found = self.lock(self.by_shard(wanted)?, b" FOR SHARE")?;
             if wanted.len() == 1 && !found.is_empty() {
                 continue;
             }
@@ -155,7 +177,11 @@ impl<'a> ParentSearch<'_, 'a> {
     }
 
     /// Locks the rows with these values, and returns their values.
-    fn lock(&self, by_shard: BTreeMap<usize, Vec<KeyValues>>) -> Result<&'a [KeyValues], Refusal> {
+    fn lock(
+        &self,
+        by_shard: BTreeMap<usize, Vec<KeyValues>>,
+        clause: &[u8],
+    ) -> Result<&'a [KeyValues], Refusal> {
         // DISTINCT makes MySQL use a temporary table.
         let is_named = |name: &String| self.names.iter().any(|it| it.eq_ignore_case(name));
         let mut keys = self.parent.keys()?.unique.iter();
@@ -178,7 +204,7 @@ impl<'a> ParentSearch<'_, 'a> {
                     &[],
                     &Vec::from_iter(values.iter().map(Vec::as_slice)),
                 ),
-                b" FOR SHARE",
+                clause,
             ];
             (shard, sql.concat())
         }));

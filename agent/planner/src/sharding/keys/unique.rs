@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use vt_sql::{
     LexOptions,
-    splice::{Text, qualified, quoted, quoted_name},
+    splice::{qualified, quoted, quoted_name},
     value::Form,
 };
 
@@ -16,7 +16,8 @@ use crate::sharding::catalog::keys::UniqueKey;
 use crate::sharding::context::Statement;
 use crate::sharding::limits::KEYS_PER_STATEMENT;
 use crate::sharding::plan::key_steps::{KeyValues, UniqueCheck, UniqueSearch};
-use crate::sharding::plan::query::{Item, Query};
+use crate::sharding::plan::moves::MovingRows;
+use crate::sharding::plan::query::{Item, Query, by_set};
 use crate::sharding::plan::{Answer, Part, StepKind, WriteStep};
 use crate::sharding::refusal::Refusal;
 use crate::sharding::sql::literal::{Key, stored_literal};
@@ -24,19 +25,6 @@ use crate::sharding::table::identity::condition;
 
 pub fn list(columns: &[String]) -> Vec<u8> {
     Vec::from_iter(columns.iter().map(|it| quoted(it.as_bytes()))).join(&b", "[..])
-}
-
-/// One query for each replica set, which unites the queries for its shards.
-pub fn by_set<'s>(queries: impl Iterator<Item = (&'s Shard, Vec<u8>)>) -> Vec<Part> {
-    let mut parts: Vec<Part> = Vec::new();
-    for (shard, query) in queries {
-        let branch = Text::from([b"(", &query[..], b")"].concat());
-        match parts.iter_mut().find(|it| it.set == shard.set) {
-            Some(part) => part.text.unite(&branch),
-            None => parts.push(Part::new(shard.set, shard.schema.clone(), branch.bytes)),
-        }
-    }
-    parts
 }
 
 impl UniqueSearch {
@@ -213,7 +201,9 @@ fn check(new: &NewRows<'_, '_>, key: &UniqueKey) -> Result<UniqueCheck, Refusal>
             queries.push((index, Query::of_parts(vec![part], items)));
         }
     }
+    let used = new.rows.iter().map(|it| &shards[it.shard]);
     Ok(UniqueCheck {
+        arrivals: MovingRows::new((table.keyspace.name, &table.name), used),
         search: UniqueSearch::new(shards, &table.name, &key.name, columns),
         rows,
         queries,

@@ -13,7 +13,7 @@ use vt_vschema::{
     vindex::{KeyspaceId, Lookup},
 };
 
-use super::checked_table::{CheckedRow, CheckedTable, list, name, shown, text};
+use super::checked_table::{CheckedRow, CheckedTable, list, name, text};
 use super::{columns, first_value, id_of_literal, is_any_shard, trimmed, written};
 use crate::sharding::catalog::column::{Column, ColumnKind};
 use crate::sharding::plan::entries::Entry;
@@ -142,7 +142,7 @@ impl LookupCheck {
     pub fn page(&self, side: Side, shard: &str, last: Option<&CheckedRow>) -> String {
         let (table, selected) = (self.table(side), self.selected[side as usize].list());
         let after = last
-            .map(|it| format!("WHERE {}", table.after(it)))
+            .map(|it| format!("WHERE {}", table.after(&it.key)))
             .unwrap_or_default();
         format!(
             "SELECT {selected} FROM {shard} {after} ORDER BY {} LIMIT {PAGE_ROWS}",
@@ -175,7 +175,7 @@ impl LookupCheck {
         Ok(CheckedRow {
             key: key.iter().map(|it| it.key_literal().into_bytes()).collect(),
             values: values.iter().map(|it| it.literal().into_bytes()).collect(),
-            shown: Vec::from_iter(values.iter().map(shown)).join(", "),
+            shown: Vec::from_iter(values.iter().map(CheckedTable::shown)).join(", "),
             id,
             equals: fields.get(all.len()).cloned().flatten().unwrap_or_default(),
         })

@@ -1,4 +1,4 @@
-//! The owner table or lookup table in a lookup vindex check, and the SQL to read it in pages with exact values.
+//! A table in a check of lookups or of copies, and the SQL to read it in pages with exact values.
 
 use vt_sql::{
     IgnoreCase,
@@ -48,15 +48,16 @@ pub(super) fn list(names: &[String]) -> String {
     Vec::from_iter(names.iter().map(|it| name(it))).join(", ")
 }
 
-pub(super) fn shown(value: &Value<'_>) -> String {
-    match value.payload().map(|it| (it, std::str::from_utf8(it))) {
-        Some((_, Ok(text))) if !text.contains(char::is_control) => text.to_owned(),
-        Some((bytes, _)) => format!("0x{}", hex(bytes)),
-        None => value.literal(),
-    }
-}
-
 impl CheckedTable {
+    /// A value for people.
+    pub fn shown(value: &Value<'_>) -> String {
+        match value.payload().map(|it| (it, std::str::from_utf8(it))) {
+            Some((_, Ok(text))) if !text.contains(char::is_control) => text.to_owned(),
+            Some((bytes, _)) => format!("0x{}", hex(bytes)),
+            None => value.literal(),
+        }
+    }
+
     pub fn path(&self) -> String {
         text(&qualified(&self.keyspace, self.name.as_bytes()))
     }
@@ -89,7 +90,7 @@ impl CheckedTable {
     }
 
     /// The key's columns. An ENUM is read as its member number, because it sorts by that, and pages must start at one.
-    pub(super) fn key_columns(&self) -> Result<Vec<Column>, Refusal> {
+    pub fn key_columns(&self) -> Result<Vec<Column>, Refusal> {
         let mut columns = self.find(&self.key)?;
         for column in columns.iter_mut().filter(|it| it.kind == ColumnKind::Named) {
             column.form = Form::Unsigned;
@@ -97,11 +98,11 @@ impl CheckedTable {
         Ok(columns)
     }
 
-    /// The condition for the rows after this one in key order. MySQL would use no index for `(a, b) > (1, 2)`.
-    pub(super) fn after(&self, row: &CheckedRow) -> String {
-        let parts = self.key.iter().zip(&row.key).rev();
+    /// The condition for the rows after this key. MySQL would use no index for `(a, b) > (1, 2)`.
+    pub fn after(&self, key: &[impl AsRef<[u8]>]) -> String {
+        let parts = self.key.iter().zip(key).rev();
         parts.fold("FALSE".to_owned(), |rest, (column, value)| {
-            let (column, value) = (name(column), text(value));
+            let (column, value) = (name(column), text(value.as_ref()));
             format!("({column} > {value} OR {column} = {value} AND {rest})")
         })
     }

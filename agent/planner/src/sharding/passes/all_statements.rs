@@ -1,9 +1,12 @@
 //! Small passes that all kinds of statements go through.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use vt_sql::{Lexer, Span, TokenKind, splice::Splices, syntax::NodeKind};
 
 use super::pass::{PassOutcome::Unchanged, PassResult, planned, rewritten};
 use super::{constants, update_delete};
+use crate::sharding::catalog::Isolation;
 use crate::sharding::context::Statement;
 use crate::sharding::plan::Route;
 use crate::sharding::sql::clauses::without_version_marks;
@@ -91,4 +94,34 @@ pub fn no_tables<'a>(statement: &Statement<'a>, all: &mut [RoutedTable<'a>]) -> 
 
 pub fn routing<'a>(statement: &Statement<'a>, all: &mut [RoutedTable<'a>]) -> PassResult {
     route::narrow(statement, all).map(|()| Unchanged)
+}
+
+/// Has the caller watch for rows that change shards, where no gap lock stops them; see `plan::moves`.
+pub fn watch_moves<'a>(statement: &Statement<'a>, all: &mut [RoutedTable<'a>]) -> PassResult {
+    if statement.catalog.isolation() > Isolation::ReadCommitted {
+        return Ok(Unchanged);
+    }
+    let mut watched = BTreeMap::<_, (&RoutedTable<'_>, BTreeSet<usize>)>::new();
+    for used in all.iter().filter(|it| it.shards.len() > 1) {
+        let columns = used.sharding_columns();
+        if columns.is_empty() || statement.source().lock(used.id).is_none() {
+            continue;
+        }
+        // A row that leaves one of the listed primary keys for another is a new row on one server too.
+        let is_listed = |it: &String| table::facts(statement, used.id, it).next().is_some();
+        if used.is_narrowed
+            && columns.iter().all(is_listed)
+            && let Some(primary) = table::keys(statement, used)?.primary()
+            && columns.iter().all(|it| primary.has(it))
+        {
+            continue;
+        }
+        let entry = watched.entry((used.keyspace.name, &used.name));
+        let (_, shards) = entry.or_insert((used, BTreeSet::new()));
+        shards.extend(&used.shards);
+    }
+    for (used, shards) in watched.into_values() {
+        (statement.questions).watch_moves(table::moving_rows(used, shards))?;
+    }
+    Ok(Unchanged)
 }

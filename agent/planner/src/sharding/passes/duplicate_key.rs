@@ -138,6 +138,10 @@ pub fn conflicts(insert: &Insert<'_, '_>, given: &mut InsertRows<'_>) -> PassRes
     };
     match kind(insert) {
         Kind::Fails | Kind::Yields => planned(Route::Steps(skipped_row::steps(insert, first)?)),
+        Kind::Takes if keys.len() == 1 && stays_in_place(insert, given, &conflicts)? => {
+            given.duplicates = Duplicates::ReplacedInShard;
+            Ok(Unchanged)
+        }
         Kind::Takes => {
             let table = qualified(insert.table.keyspace.name, &insert.table.name);
             // MySQL deletes one row after the other, and the cascades of one may take the next along, uncounted.
@@ -154,6 +158,38 @@ pub fn conflicts(insert: &Insert<'_, '_>, given: &mut InsertRows<'_>) -> PassRes
         }
         Kind::Updates(changes) => update_conflict(insert, given, &conflicts, changes),
     }
+}
+
+/// Whether MySQL can run a REPLACE itself, because the new row has the shard and the lookup entries of the old one. It then
+/// counts only one row if nothing changes.
+fn stays_in_place(
+    insert: &Insert<'_, '_>,
+    given: &InsertRows<'_>,
+    conflicts: &Conflicts<'_>,
+) -> Result<bool, Refusal> {
+    let statement = insert.statement;
+    let old = conflicts.first.as_ref().map(|it| &it.id);
+    if !conflicts.is_by_own_key
+        || !table::keys(statement, insert.table)?.referencing.is_empty()
+        || keyspace_ids::of_rows(insert, given)?.first() != old
+    {
+        return Ok(false);
+    }
+    let lookups = insert.vschema.owned_lookups();
+    let columns = Vec::from_iter(lookups.flat_map(|it| it.0.columns.clone()));
+    if columns.is_empty() {
+        return Ok(true);
+    }
+    let is_literal = |it: &String| given.literal(statement, &given.rows[0], it).is_some();
+    if !columns.iter().all(is_literal) {
+        return Ok(false);
+    }
+    let Some(values) = values(insert, given, &columns)? else {
+        return Ok(false);
+    };
+    let same = identity::condition(&columns, &[], &[&values]);
+    let condition = [conflicts.condition(insert), same].join(&b" AND "[..]);
+    enum_errors::has_row(statement, insert.table, &condition)
 }
 
 /// Plans ON DUPLICATE KEY UPDATE when a conflicting row exists.

@@ -14,9 +14,7 @@ use crate::sharding::sql::select_item::keep_names;
 use crate::sharding::table::RoutedTable;
 
 pub fn run<'a>(statement: &Statement<'a>, all: &mut [RoutedTable<'a>]) -> PassResult {
-    let Statement {
-        tree, names, sql, ..
-    } = statement;
+    let Statement { tree, sql, .. } = statement;
     let nodes = tree.descendants(tree.root());
     let tests = nodes.filter(|it| tree.kind(*it) == NodeKind::Exists);
     let queries = tests.filter_map(|it| tree.children(tree.children(it).next()?).next());
@@ -24,7 +22,7 @@ pub fn run<'a>(statement: &Statement<'a>, all: &mut [RoutedTable<'a>]) -> PassRe
     for query in queries {
         // Skip a query with its own LIMIT or locking clause, which shows as further children beside its SELECT.
         let is_whole = |block: &&Block| tree.children(query).eq([block.node]);
-        if let Some(block) = names.blocks.iter().find(is_whole)
+        if let Some(block) = statement.index.blocks_in(tree.span(query)).find(is_whole)
             && matches!(tree.kind(block.node), NodeKind::Select { .. })
             && !combines_rows(statement, block)
             && Unit::of(statement, all, block, None).is_some()

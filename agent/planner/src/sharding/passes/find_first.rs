@@ -14,7 +14,6 @@ use super::pass::{PassOutcome::Unchanged, PassResult, nested_writes};
 use crate::sharding::context::Statement;
 use crate::sharding::dml::by_key::{Change, assigned};
 use crate::sharding::dml::in_place::InPlace;
-use crate::sharding::dml::locks::{Locks, may_lock_every_block};
 use crate::sharding::plan::Answer;
 use crate::sharding::sql::clauses::{aggregates_rows, has_subquery};
 use crate::sharding::table::{RoutedTable, keys, only_changed};
@@ -38,7 +37,7 @@ pub fn run(statement: &Statement<'_>, all: &[RoutedTable<'_>]) -> PassResult {
             name.eq_ignore_case(column) && has_subquery(statement.tree, *value)
         })
     };
-    let mut change = Change::of(statement, all, table, &gets_subquery)?;
+    let change = Change::of(statement, all, table, &gets_subquery)?;
     change.check_order()?;
     // Leave DELETE .. ORDER BY alone if foreign keys refer to the table: deleting by key would lose an order that they
     // may need.
@@ -48,7 +47,6 @@ pub fn run(statement: &Statement<'_>, all: &[RoutedTable<'_>]) -> PassResult {
     if change.is_delete() && has_order && !keys(statement, table)?.referencing.is_empty() {
         return Ok(Unchanged);
     }
-    change.locks = Locks::like_the_write(statement, all, table);
     let Answer::Rows(rows) = statement.questions.attempt(change.rows_query(&[])?)? else {
         return Ok(Unchanged);
     };
@@ -85,11 +83,8 @@ fn means_the_same_as_select(
             .any(|it| it.id != table.id && it.name == table.name);
     let limits_join = block.tables.len() > 1
         && has(|it| matches!(it, NodeKind::OrderBy | NodeKind::Limit { .. }));
-    let may_differ = reads_generated
-        || may_read_itself
-        || limits_join
-        || !may_lock_every_block(statement, all)
-        || aggregates_rows(statement, block);
+    let may_differ =
+        reads_generated || may_read_itself || limits_join || aggregates_rows(statement, block);
     sets_known_columns
         && !may_differ
         && names.columns.iter().all(|it| it.owner != Owner::Unknown)

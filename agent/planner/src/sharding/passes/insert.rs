@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 
 use vt_sql::{IgnoreCase, splice::Splices, syntax::NodeKind};
-use vt_vschema::TableKind;
 
 use super::pass::{PassOutcome::Unchanged, PassResult, planned, rewritten};
 use super::{keys_of_insert, lookup_writes};
@@ -54,12 +53,10 @@ pub fn unsharded(statement: &Statement<'_>, all: &mut [RoutedTable<'_>]) -> Pass
     }
 }
 
-/// Refuses an INSERT into an unknown table, unless it may be temporary or is a reference table with a source.
+/// Refuses an INSERT into an unknown table, unless it may be temporary.
 pub fn unknown_table(insert: &Insert<'_, '_>) -> PassResult {
-    let (table, kind) = (insert.table, &insert.vschema.kind);
-    if !table.columns(insert.statement).is_empty()
-        || matches!(kind, TableKind::Reference { source: Some(_) })
-    {
+    let table = insert.table;
+    if !table.columns(insert.statement).is_empty() {
         return Ok(Unchanged);
     }
     match insert.home().filter(|_| table.is_unlisted()) {
@@ -135,7 +132,7 @@ pub fn by_rows(insert: &Insert<'_, '_>, given: &mut InsertRows<'_>) -> PassResul
             .set(id.try_into().ok());
     }
     let lookups = match given.duplicates {
-        Duplicates::UpdatedInShard => Vec::new(),
+        Duplicates::UpdatedInShard | Duplicates::ReplacedInShard => Vec::new(),
         _ => lookup_writes::inserted(insert, given, &ids)?,
     };
     let has_lookups = !lookups.is_empty();

@@ -2,7 +2,6 @@
 //! are read first and inserted as VALUES, in batches if they are many.
 
 use vt_sql::{
-    LexOptions, Lexer,
     splice::Splices,
     syntax::{
         NodeId, NodeKind,
@@ -16,8 +15,7 @@ use crate::sharding::dml::enum_errors;
 use crate::sharding::dml::insert::Insert;
 use crate::sharding::dml::insert_batches::Batches;
 use crate::sharding::dml::insert_source::target_columns;
-use crate::sharding::dml::locks::{Locks, may_lock_every_block};
-use crate::sharding::plan::query::{Item, Query};
+use crate::sharding::plan::query::Item;
 use crate::sharding::plan::{Answer, Route};
 use crate::sharding::refusal::{Refusal, construct};
 
@@ -37,11 +35,11 @@ pub fn run(insert: &Insert<'_, '_>) -> PassResult {
         return Ok(Unchanged);
     };
     check_duplicates(insert)?;
-    let text = without_options(&with_locks(insert, query), statement.options);
     let names = target_columns(insert);
     let targets = names.iter().map(|it| insert.table.column(statement, it));
     let items = targets.map(|it| Item::Computed(it.cloned())).collect();
-    let reading = Query::of(statement.tree, statement.sql, text, items);
+    let mut source = statement.source().query();
+    let reading = (source.node(query).without_options(statement.options)).finish(items);
     if let Some(batches) = Batches::of(insert) {
         let mut first_try = reading.clone();
         first_try.rows_max = batches.rows_max();
@@ -90,18 +88,6 @@ fn with_rows(
     rewritten(splices.apply(statement.sql).bytes)
 }
 
-/// The query without the options that MySQL accepts only in an outermost SELECT. None of them changes its rows.
-fn without_options(query: &[u8], options: &LexOptions) -> Vec<u8> {
-    const OPTIONS: [&[u8]; 3] = [
-        b"HIGH_PRIORITY",
-        b"SQL_BUFFER_RESULT",
-        b"SQL_CALC_FOUND_ROWS",
-    ];
-    let tokens = Lexer::new(query, options).map(|it| it.span.of(query));
-    let kept = tokens.filter(|token| !OPTIONS.iter().any(|it| it.eq_ignore_ascii_case(token)));
-    kept.flatten().copied().collect()
-}
-
 /// Refuses ON DUPLICATE KEY UPDATE that names columns of the query, because the query is replaced by its rows.
 fn check_duplicates(insert: &Insert<'_, '_>) -> Result<(), Refusal> {
     let statement = insert.statement;
@@ -126,31 +112,9 @@ fn check_duplicates(insert: &Insert<'_, '_>) -> Result<(), Refusal> {
     }
 }
 
-/// Adds locking clauses that match a single server's locks, so the latest rows are read and cannot change until copied.
-fn with_locks(insert: &Insert<'_, '_>, query: NodeId) -> Vec<u8> {
-    let Insert {
-        statement,
-        all,
-        table,
-        ..
-    } = insert;
-    let tree = statement.tree;
-    let has = |is_it: fn(NodeKind) -> bool| tree.child(query, is_it).is_some();
-    // A locking clause after parentheses applies to the SELECT inside them, which cannot have a second one.
-    let is_locked_outside = has(|it| matches!(it, NodeKind::Lock { .. }))
-        && !has(|it| matches!(it, NodeKind::Select { .. }));
-    if may_lock_every_block(statement, all) && !is_locked_outside && !has(|it| it == NodeKind::Into)
-    {
-        return Locks::like_the_write(statement, all, table).text(statement, query);
-    }
-    let mut text = statement.text(query).to_vec();
-    text.extend_from_slice(locks_of_source(insert, query));
-    text
-}
-
 /// The locking clause to append to the query, if any.
 fn locks_of_source(insert: &Insert<'_, '_>, query: NodeId) -> &'static [u8] {
-    let locks = insert.all.len() > 1 && insert.statement.catalog.locks_sources();
+    let locks = insert.all.len() > 1 && insert.statement.source().locks_all_reads();
     if locks && may_lock(insert, query) {
         b" FOR SHARE"
     } else {

@@ -223,5 +223,6 @@ pub fn check(insert: &Insert<'_, '_>, given: &mut InsertRows<'_>) -> PassResult 
     // The write runs first, because MySQL reports a duplicate key or a bad value before a missing parent.
     steps.extend(missing.map(|it| WriteStep::new(StepKind::Fail(it), false)));
     insert.statement.questions.key_steps.replace(steps);
+    insert.statement.questions.note_effect();
     Ok(Unchanged)
 }

@@ -4,9 +4,10 @@
 use std::collections::BTreeSet;
 
 use vt_sql::{
+    IgnoreCase,
     splice::{qualified, quoted},
     syntax::NodeKind,
-    value::Form,
+    value::{Form, is_null},
 };
 use vt_vschema::vindex::Destination;
 
@@ -17,9 +18,11 @@ use crate::sharding::catalog::column::{Column, ColumnKind};
 use crate::sharding::context::Statement;
 use crate::sharding::dml::by_key::{Change, MatchedRow};
 use crate::sharding::dml::{enum_errors, stored_value};
+use crate::sharding::keys::{parents, related::KeyedTable};
 use crate::sharding::plan::key_hint::HINT;
 use crate::sharding::plan::{StepKind, WriteStep};
 use crate::sharding::refusal::{Refusal, construct};
+use crate::sharding::sql::key_checks;
 use crate::sharding::table;
 use crate::sharding::table::{RoutedTable, only_changed, owners};
 
@@ -38,23 +41,27 @@ pub fn run(statement: &Statement<'_>, all: &[RoutedTable<'_>]) -> PassResult {
     let stored = used.columns(statement).iter().filter(|it| !it.is_generated);
     let stored: Vec<&Column> = stored.collect();
     let columns: Vec<String> = stored.iter().map(|it| it.name.clone()).collect();
-    let (mut staying, mut moving) = (Vec::new(), Vec::new());
+    let (mut staying, mut moving, mut arrivals) = (Vec::new(), Vec::new(), BTreeSet::new());
     for row in change.rows(&columns)? {
         let before = change.id(&row)?;
         let after = change.new_id(&row)?;
-        let place = |id| owners(used, Destination::One(id));
-        if place(before) == place(after) {
+        let [before, after] = [before, after].map(|it| owners(used, Destination::One(it)));
+        if before == after {
             staying.push(row)
         } else {
+            arrivals.extend(after);
             moving.push(row)
         }
     }
+    let mut steps = Vec::new();
     if !moving.is_empty() {
         check_table(statement, used)?;
+        lock_parents(&change, used, &columns, &moving)?;
+        let moved = StepKind::Moved(table::moving_rows(used, arrivals));
+        steps.push(WriteStep::new(moved, false));
     }
     check_values(&change, used, &stored, &moving)?;
     let table = qualified(used.keyspace.name, &used.name);
-    let mut steps = Vec::new();
     // The pass `change_keys` has seen to the foreign keys of the changed columns. The others stay as they are.
     let has_keys = !moving.is_empty() && {
         let keys = table::keys(statement, used)?;
@@ -93,6 +100,37 @@ pub fn run(statement: &Statement<'_>, all: &[RoutedTable<'_>]) -> PassResult {
         );
     }
     nested_writes(statement, steps, updates, insertions.collect())
+}
+
+/// Locks the parents that the rows keep, so that a DELETE of one does not pass their new shard before they arrive. It does not
+/// wait for a parent: whoever has that may be waiting for these rows, and will notice their move as any other search does.
+fn lock_parents(
+    change: &Change<'_, '_>,
+    used: &RoutedTable<'_>,
+    columns: &[String],
+    moving: &[MatchedRow<'_>],
+) -> Result<(), Refusal> {
+    let statement = change.statement;
+    let Some(table) = KeyedTable::of(statement, used).filter(|_| key_checks::are_on(statement))
+    else {
+        return Ok(());
+    };
+    let near = table::shard_of(used, change.new_id(&moving[0])?)?;
+    for key in &table.keys()?.foreign {
+        let kept = |row: &MatchedRow<'_>| {
+            let values = key.columns.iter().map(|name| {
+                let place = columns.iter().position(|it| it.eq_ignore_case(name))?;
+                let old = Some(&row.more[place]).filter(|it| !is_null(it))?;
+                let is_kept = change.new_value(row, name).is_none_or(|it| it == old);
+                is_kept.then(|| old.clone())
+            });
+            values.collect::<Option<Vec<_>>>()
+        };
+        if !table.is_waived(key)? {
+            parents::lock(&table, key, near, moving.iter().filter_map(kept).collect())?;
+        }
+    }
+    Ok(())
 }
 
 /// Refuses to move rows where a DELETE and an INSERT would not act as the UPDATE does.

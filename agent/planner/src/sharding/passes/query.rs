@@ -7,7 +7,7 @@ use crate::sharding::context::Statement;
 use crate::sharding::plan::Route;
 use crate::sharding::refusal::construct;
 use crate::sharding::select::target::Target;
-use crate::sharding::select::{automatic_keys, hidden_members, lists, reduce};
+use crate::sharding::select::{automatic_keys, hidden_members, hints, lists, reduce};
 use crate::sharding::table::RoutedTable;
 
 /// Refuses GET_LOCK() and its relatives in a query over several replica sets: a named lock only works on one server.
@@ -70,5 +70,5 @@ pub fn target<'a>(statement: &Statement<'a>, all: &mut [RoutedTable<'a>]) -> Pas
         hidden_members::check(statement, all)?;
     }
     let part = Target::of(all).part(statement, all, None)?;
-    planned(lists::with_hints(statement, all, Route::One(part)))
+    planned(hints::with_hints(statement, all, Route::One(part)))
 }

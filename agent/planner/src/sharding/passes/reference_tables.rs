@@ -10,21 +10,18 @@ use vt_sql::{
 use vt_vschema::{CompiledTable, TableKind, TableName};
 
 use super::pass::{PassOutcome::Unchanged, PassResult, nested_writes, planned, rewritten};
+use crate::sharding::catalog::Isolation;
 use crate::sharding::context::Statement;
 use crate::sharding::dml::by_key::{Change, is_joined};
 use crate::sharding::dml::column_values::with_default;
-use crate::sharding::dml::computed_values;
 use crate::sharding::dml::insert::Insert;
 use crate::sharding::dml::insert_rows::InsertRows;
-use crate::sharding::plan::{Route, StepKind, WriteStep};
+use crate::sharding::dml::{computed_values, copies};
+use crate::sharding::plan::{Answer, Part, Route, StepKind, WriteStep};
 use crate::sharding::refusal::{Refusal, construct};
 use crate::sharding::select::target::Target;
 use crate::sharding::sql::rename::{Rename, renamed};
 use crate::sharding::table::{RoutedTable, changed};
-
-pub fn insert_at_source(insert: &Insert<'_, '_>) -> PassResult {
-    at_source(insert.statement, insert.table)
-}
 
 pub fn defaults(insert: &Insert<'_, '_>, given: &mut InsertRows<'_>) -> PassResult {
     if !insert.table.is_copied {
@@ -89,22 +86,23 @@ fn with_varying_default(insert: &Insert<'_, '_>, given: &InsertRows<'_>) -> Opti
     })
 }
 
-pub fn change_at_source(statement: &Statement<'_>, all: &[RoutedTable<'_>]) -> PassResult {
-    let Some(copied) = changed(statement, all).find(|it| it.is_copied) else {
-        return Ok(Unchanged);
-    };
-    if changed(statement, all).count() > 1 {
-        return construct(format!(
+/// The reference table that an UPDATE or DELETE changes.
+fn changed_copies<'s, 'a>(
+    statement: &Statement<'_>,
+    all: &'s [RoutedTable<'a>],
+) -> Result<Option<&'s RoutedTable<'a>>, Refusal> {
+    match changed(statement, all).find(|it| it.is_copied) {
+        Some(copied) if changed(statement, all).count() > 1 => construct(format!(
             "one UPDATE or DELETE of both the reference table {} and another table; use one statement for each table",
             String::from_utf8_lossy(&copied.name)
-        ));
+        )),
+        copied => Ok(copied),
     }
-    at_source(statement, copied)
 }
 
-/// If the copies of a reference table might compute different changes, finds the rows once and changes them by key.
+/// If the copies of a reference table might find different rows or compute different changes, finds the rows once and changes them by key.
 pub fn by_key(statement: &Statement<'_>, all: &[RoutedTable<'_>]) -> PassResult {
-    let Some(copied) = changed(statement, all).find(|it| it.is_copied) else {
+    let Some(copied) = changed_copies(statement, all)? else {
         return Ok(Unchanged);
     };
     let tree = statement.tree;
@@ -119,16 +117,36 @@ pub fn by_key(statement: &Statement<'_>, all: &[RoutedTable<'_>]) -> PassResult 
                 | NodeKind::Limit { .. }
         )
     };
-    if !is_joined(statement, copied) && !tree.descendants(tree.root()).any(is_open) {
+    let is_open = is_joined(statement, copied) || tree.descendants(tree.root()).any(is_open);
+    // With gap locks, the first copy keeps out every writer that could change which rows match in the others.
+    let locks_gaps = statement.catalog.isolation() > Isolation::ReadCommitted;
+    if !is_open && (locks_gaps || copied.keyspace.shards.len() == 1) {
         return Ok(Unchanged);
     }
-    let change = Change::of(statement, all, copied, &|_| true)?;
-    let rows = change.rows(&[])?;
+    let change = match Change::of(statement, all, copied, &|_| is_open) {
+        Err(Refusal::Construct(_)) if !is_open => return in_equal_copies(statement, all, copied),
+        Ok(_) if !is_open && statement.catalog.has_safe_updates() => {
+            return in_equal_copies(statement, all, copied);
+        }
+        change => change?,
+    };
+    let rows = if is_open {
+        change.rows(&[])?
+    } else if let Answer::Rows(rows) = statement.questions.attempt(change.rows_query(&[])?)? {
+        change.matched(rows, 0)?
+    } else {
+        return in_equal_copies(statement, all, copied);
+    };
+    // An UPDATE may pass over a new row whose commit has not yet reached its copy. A locking read waits for it.
+    if !locks_gaps && !change.is_delete() {
+        let (columns, keys) = change.keys(&rows);
+        copies::lock_rows(statement, copied, (columns, &keys), b" FOR UPDATE")?;
+    }
     nested_writes(statement, Vec::new(), change.by_key(&rows)?, Vec::new())
 }
 
 pub fn change_in_copies(statement: &Statement<'_>, all: &[RoutedTable<'_>]) -> PassResult {
-    let copied = changed(statement, all).find(|it| it.is_copied);
+    let copied = changed_copies(statement, all)?;
     copied.map_or(Ok(Unchanged), |it| each(statement, all, it))
 }
 
@@ -138,13 +156,29 @@ fn each(
     all: &[RoutedTable<'_>],
     copied: &RoutedTable<'_>,
 ) -> PassResult {
-    let shards = 0..copied.keyspace.shards.len();
-    let steps = shards.map(|shard| {
-        let target = Target::at(&copied.keyspace, shard);
-        let part = target.part(statement, all, Some(shard))?;
-        Ok(WriteStep::new(StepKind::Part(part), shard == 0))
-    });
-    planned(Route::Steps(steps.collect::<Result<_, Refusal>>()?))
+    let parts = parts(statement, all, copied)?.into_iter().enumerate();
+    let steps = parts.map(|(shard, part)| WriteStep::new(StepKind::Part(part), shard == 0));
+    planned(Route::Steps(steps.collect()))
+}
+
+/// For rows that cannot be listed by their keys. Those of the first copy stay locked, so every other copy has them too, and
+/// has the same rows if it has as many.
+fn in_equal_copies(
+    statement: &Statement<'_>,
+    all: &[RoutedTable<'_>],
+    copied: &RoutedTable<'_>,
+) -> PassResult {
+    let copies = StepKind::Copies(parts(statement, all, copied)?);
+    planned(Route::Steps(vec![WriteStep::new(copies, true)]))
+}
+
+fn parts(
+    statement: &Statement<'_>,
+    all: &[RoutedTable<'_>],
+    copied: &RoutedTable<'_>,
+) -> Result<Vec<Part>, Refusal> {
+    let part = |shard| Target::at(&copied.keyspace, shard).part(statement, all, Some(shard));
+    (0..copied.keyspace.shards.len()).map(part).collect()
 }
 
 /// The source table of a reference table, if it has one other than itself.
@@ -168,24 +202,7 @@ fn rename(copied: &RoutedTable<'_>, source: &TableName) -> Rename {
     }
 }
 
-/// Routes the client's statement to the reference table's source instead of its copies.
-fn at_source(statement: &Statement<'_>, copied: &RoutedTable<'_>) -> PassResult {
-    let Some(source) = copied.table.and_then(|it| source(it, copied)) else {
-        return Ok(Unchanged);
-    };
-    let text = renamed(
-        statement.sql,
-        statement.tree,
-        statement.names,
-        &[rename(copied, source)],
-    );
-    planned(Route::Steps(vec![WriteStep::new(
-        StepKind::Statement(text),
-        true,
-    )]))
-}
-
-/// Replaces each reference table that the statement reads by its source table.
+/// Replaces each reference table that the statement names by its source table.
 pub fn sources(statement: &Statement<'_>, all: &mut [RoutedTable<'_>]) -> PassResult {
     let mut renames = Vec::new();
     for used in all {
@@ -199,9 +216,9 @@ pub fn sources(statement: &Statement<'_>, all: &mut [RoutedTable<'_>]) -> PassRe
             there.is_some_and(|it| matches!(it.kind, TableKind::Reference { source: Some(_) }));
         if home.is_some() && !is_chain {
             renames.push(rename);
-        } else if !statement.names.table(used.id).changes {
+        } else {
             return construct(format!(
-                "reading the copies of the reference table {found}, which are not kept up to date; read {found} itself"
+                "the copies of the reference table {found}, which are not kept up to date; use {found} itself"
             ));
         }
     }

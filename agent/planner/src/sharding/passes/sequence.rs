@@ -196,6 +196,7 @@ pub fn raise_afterwards(statement: &Statement<'_>, table: &RoutedTable<'_>) {
     if !steps.contains(&step) {
         steps.push(step);
     }
+    statement.questions.note_effect();
 }
 
 /// Plans `SELECT NEXT VALUE FROM seq` or `NEXT 5 VALUES`: takes the numbers, and has any server return the first.

@@ -26,7 +26,7 @@ use crate::sharding::plan::query::{Item, Query};
 use crate::sharding::refusal::Refusal;
 use crate::sharding::select::union_branches::rows_needed;
 use crate::sharding::sql::clauses::{
-    add_condition, aggregates_rows, resolved, without_version_marks,
+    add_condition, aggregates_rows, order_by, without_version_marks,
 };
 use crate::sharding::table::{self, RoutedTable, identity};
 
@@ -129,29 +129,10 @@ impl<'a> Shape<'a> {
             block,
             lock,
             source: Span::new(tree.span(from).start, tree.span(last).end),
-            order: order(statement, block)?,
+            order: order_by(statement, block)?,
             count,
         })
     }
-}
-
-fn order(statement: &Statement<'_>, block: &Block) -> Option<Vec<u8>> {
-    let tree = statement.tree;
-    let order = tree.child(block.query, |it| it == NodeKind::OrderBy);
-    let mut text = Vec::new();
-    for sort in order.into_iter().flat_map(|it| tree.children(it)) {
-        let value = resolved(statement, block, tree.children(sort).next()?)?;
-        text.extend_from_slice(if text.is_empty() {
-            b" ORDER BY "
-        } else {
-            b", "
-        });
-        text.extend_from_slice(statement.text(value));
-        if tree.kind(sort) == (NodeKind::Sort { descending: true }) {
-            text.extend_from_slice(b" DESC");
-        }
-    }
-    Some(text)
 }
 
 struct Queue<'s, 'a> {

@@ -11,14 +11,14 @@ use crate::sharding::refusal::Refusal;
 use crate::sharding::select::listing::Listing;
 use crate::sharding::select::page_bounds::{self, Bounds};
 use crate::sharding::select::scan::shards_by_set;
-use crate::sharding::select::{concatenate, lists, merge_sort, short_page};
+use crate::sharding::select::{concatenate, hints, merge_sort, short_page};
 use crate::sharding::sql::clauses::add_condition;
 use crate::sharding::sql::select_item::value_of;
 use crate::sharding::table::RoutedTable;
 
 pub fn run<'a>(statement: &Statement<'a>, all: &mut [RoutedTable<'a>]) -> PassResult {
     match route(statement, all)? {
-        Some(route) => planned(lists::with_hints(statement, all, route)),
+        Some(route) => planned(hints::with_hints(statement, all, route)),
         None => Ok(Unchanged),
     }
 }

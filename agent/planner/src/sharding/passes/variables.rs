@@ -177,7 +177,11 @@ pub fn assignment<'a>(statement: &Statement<'a>, all: &mut [RoutedTable<'a>]) ->
         );
     };
     let schema = shard.schema.clone();
-    planned(Route::One(
-        Target { set, schema }.part(statement, all, None)?,
-    ))
+    let part = Target { set, schema }.part(statement, all, None)?;
+    // INTO is answered like a write. That lets the caller hold the locks of its fetches until it has run.
+    let is_locked = |it: &RoutedTable<'_>| it.lock(statement).is_some();
+    if !targets(statement.tree).1.is_empty() && all.iter().any(is_locked) {
+        return planned(Route::Each(vec![part]));
+    }
+    planned(Route::One(part))
 }

@@ -1,5 +1,6 @@
 //! The steps by which a write enforces the keys that span shards. `sharding::keys` plans them.
 
+use super::moves::MovingRows;
 use super::query::Query;
 use crate::sharding::catalog::Shard;
 use crate::sharding::catalog::column::Column;
@@ -26,6 +27,8 @@ pub struct UniqueCheck {
     pub queries: Vec<(usize, Query)>,
     /// Whether the write is a REPLACE, an INSERT IGNORE or an upsert, for which a duplicate is no error.
     pub is_upsert: bool,
+    /// A value that this transaction has deleted in another shard has moved, as its row would by an UPDATE.
+    pub arrivals: MovingRows,
 }
 
 /// A write to the children of rows that a statement has deleted or changed.

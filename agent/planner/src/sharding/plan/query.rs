@@ -2,13 +2,12 @@
 //! are read through [`vt_sql::value`], so the client's character sets and `sql_select_limit` do not
 //! affect them.
 
-use vt_sql::{
-    IgnoreCase,
-    syntax::{NodeKind, Tree, names::has_volatile},
-    value::Form,
-};
+pub mod source;
 
-use super::Part;
+use vt_sql::{IgnoreCase, value::Form};
+
+use super::{Part, Text};
+use crate::sharding::catalog::Shard;
 use crate::sharding::catalog::column::{Column, ColumnKind};
 use crate::sharding::limits::ROWS_ASKED_MAX;
 use crate::sharding::refusal::Refusal;
@@ -79,6 +78,19 @@ impl Item {
     }
 }
 
+/// One query for each replica set, which unites the queries for its shards.
+pub fn by_set<'s>(queries: impl Iterator<Item = (&'s Shard, Vec<u8>)>) -> Vec<Part> {
+    let mut parts: Vec<Part> = Vec::new();
+    for (shard, query) in queries {
+        let branch = Text::from([b"(", &query[..], b")"].concat());
+        match parts.iter_mut().find(|it| it.set == shard.set) {
+            Some(part) => part.text.unite(&branch),
+            None => parts.push(Part::new(shard.set, shard.schema.clone(), branch.bytes)),
+        }
+    }
+    parts
+}
+
 impl Query {
     pub(crate) fn new(sql: Vec<u8>, items: Vec<Item>) -> Self {
         Query {
@@ -103,22 +115,6 @@ impl Query {
         Query {
             parts,
             ..Query::new(sql.unwrap_or_default(), items)
-        }
-    }
-
-    /// A query that contains expressions from the client's statement, which is given as `tree` and `source`.
-    pub(crate) fn of(tree: &Tree, source: &[u8], sql: Vec<u8>, items: Vec<Item>) -> Self {
-        let is_nested = tree
-            .child(tree.root(), |it| it == NodeKind::Query)
-            .is_some_and(|query| {
-                let has = |wanted: fn(NodeKind) -> bool| tree.child(query, wanted).is_some();
-                has(|it| matches!(it, NodeKind::OrderBy | NodeKind::Limit { .. }))
-                    && !has(|it| matches!(it, NodeKind::Select { .. }))
-            });
-        Query {
-            is_volatile: has_volatile(tree, source),
-            is_nested,
-            ..Query::new(sql, items)
         }
     }
 

@@ -1,5 +1,6 @@
 //! The questions that the planner asks before it can finish a plan, and the caller's answers to them.
 
+use super::moves::MovingRows;
 use super::probe::{Estimate, Explain, Probe};
 use super::query::Query;
 use super::types::TypeProbe;
@@ -26,6 +27,8 @@ pub enum Question {
     Lookup(Query),
     /// Statements for the lookup transaction that lock a value of a lookup table, and together change nothing.
     LockLookup(Vec<Vec<u8>>),
+    /// The statement is about to lock rows in several shards, and is only right if no such row moves until it ends.
+    WatchMoves(MovingRows),
     /// Make all further reads of the statement use one snapshot on each replica set.
     Snapshot,
     /// Read a table's join keys. This implies [`Question::Snapshot`].
@@ -76,6 +79,7 @@ impl Question {
             }
             Question::LockLookup(statements) => statements.first().map_or(&[], Vec::as_slice),
             Question::Probe(probe) => probe.fetches.first().map_or(&[], |it| &it.part.text.bytes),
+            Question::WatchMoves(rows) => &rows.table,
             Question::Snapshot => &[],
         }
     }

@@ -13,7 +13,7 @@ use vt_vschema::vindex::{Function, Reads};
 use crate::sharding::catalog::column::{Column, ColumnKind};
 use crate::sharding::context::Statement;
 use crate::sharding::sql::literal::Key;
-use crate::sharding::table::{RoutedTable, facts, owners};
+use crate::sharding::table::{RoutedTable, facts, owners, routed};
 
 /// The most combinations that the value lists of several columns are expanded to.
 const COMBINATIONS_MAX: usize = 1_000;
@@ -46,10 +46,8 @@ pub fn shards(
             let Value::Column(other) = fact.value else {
                 return None;
             };
-            let found = all
-                .iter()
-                .find(|it| it.id == other.table)?
-                .column(statement, &other.name.name_of(statement.sql))?;
+            let found =
+                routed(all, other.table)?.column(statement, &other.name.name_of(statement.sql))?;
             (is_integer(column) && is_integer(found))
                 .then(|| facts(statement, other.table, &found.name))
         });
@@ -65,11 +63,7 @@ pub fn shards(
             choices = both(choices, found);
         }
     }
-    let filters = statement
-        .names
-        .filters
-        .iter()
-        .filter(|it| it.table == used.id);
+    let filters = statement.index.filters_of(used.id);
     for filter in filters.clone() {
         if !is_closed(&choices) {
             choices = both(choices, reader.condition(filter.condition));

@@ -13,7 +13,7 @@ use crate::sharding::catalog::column::Column;
 use crate::sharding::context::Statement;
 use crate::sharding::sql::clauses::only_block;
 use crate::sharding::sql::select_item::value_of;
-use crate::sharding::table::RoutedTable;
+use crate::sharding::table::{RoutedTable, routed};
 
 #[derive(Debug, Clone)]
 pub struct TableColumn {
@@ -59,7 +59,7 @@ impl TableColumn {
         statement: &Statement<'a>,
         all: &[RoutedTable<'_>],
     ) -> Option<&'a Column> {
-        match all.iter().find(|it| it.id == self.table) {
+        match routed(all, self.table) {
             Some(table) => table.column(statement, &self.name),
             None => self.source(statement, all)?.stored(statement, all),
         }
@@ -126,7 +126,7 @@ pub fn star_columns(
         if !named.as_deref().is_none_or(is_meant) {
             continue;
         }
-        let names: Option<Vec<Vec<u8>>> = match all.iter().find(|it| it.id == table) {
+        let names: Option<Vec<Vec<u8>>> = match routed(all, table) {
             Some(stored) => {
                 let visible = stored.columns(statement).iter().filter(|it| it.is_visible);
                 Some(visible.map(|it| it.name.clone().into_bytes()).collect())

@@ -15,7 +15,7 @@ use crate::sharding::catalog::column::{Column, ColumnKind};
 use crate::sharding::context::Statement;
 use crate::sharding::sql::clauses::{column_of, only_block};
 use crate::sharding::sql::select_item::value_of;
-use crate::sharding::table::RoutedTable;
+use crate::sharding::table::{RoutedTable, place_of, routed};
 
 /// Narrows each table's shards through joins: rows joined on sharding keys with the same vindex are in the same shard.
 pub fn follow_joins(statement: &Statement<'_>, all: &mut [RoutedTable<'_>]) {
@@ -30,7 +30,7 @@ pub fn follow_joins(statement: &Statement<'_>, all: &mut [RoutedTable<'_>]) {
                 names.limited(tree, sql, column),
                 names.origin(tree, sql, other),
             );
-            let find = |table: TableId| all.iter().position(|it| it.id == table);
+            let find = |table: TableId| place_of(all, table);
             let (Some(one), Some(two)) = (find(column.table), find(other.table)) else {
                 continue;
             };
@@ -114,14 +114,15 @@ fn unique_lookup<'a>(
 
 /// The column pairs in `a NOT IN (SELECT b ..)`, and in IN anywhere inside WHERE, if neither column can be NULL. Then
 /// only the subquery's rows with `b = a` decide the result.
-pub fn links_without_nulls(
+pub fn links_without_nulls<'b>(
     statement: &Statement<'_>,
     all: &[RoutedTable<'_>],
+    blocks: impl IntoIterator<Item = &'b Block>,
 ) -> Vec<(ColumnName, ColumnName)> {
     let Statement { tree, names, .. } = statement;
     let not_null = |node: NodeId, block: &Block| {
         let column = TableColumn::of(statement, node)?;
-        let stored = all.iter().find(|it| it.id == column.table)?;
+        let stored = routed(all, column.table)?;
         let (table, name) = (column.table, tree.span(tree.children(node).last()?));
         (block.tables.contains(&table)
             && !names.table(table).null_supplied
@@ -141,7 +142,7 @@ pub fn links_without_nulls(
         (!gathers(tree, subquery) || is_group_key(statement, subquery, pair.0)).then_some(pair)
     };
     let mut links = Vec::new();
-    for block in &names.blocks {
+    for block in blocks {
         let filter = tree.child(block.node, |it| it == NodeKind::Where);
         let nodes = filter.into_iter().flat_map(|it| tree.descendants(it));
         let tests = nodes.filter(|it| matches!(tree.kind(*it), NodeKind::In { .. }));

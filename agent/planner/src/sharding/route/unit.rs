@@ -1,6 +1,8 @@
 //! Finds units: query blocks that each shard can compute alone, subqueries and derived tables included, because equal
 //! sharding keys tie all their tables together. The joined rows of all shards are then the joined rows of the block.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use vt_sql::syntax::{
     NodeId, NodeKind,
     names::{Block, ColumnName, Owner, Source, TableId},
@@ -11,9 +13,11 @@ use super::joins::{ShardingKey, links, links_without_nulls, sharding_key};
 use super::whole_groups::{has_whole_groups, own_order};
 use crate::sharding::context::Statement;
 use crate::sharding::sql::select_item::value_of;
-use crate::sharding::table::RoutedTable;
+use crate::sharding::table::{RoutedTable, routed};
 
 pub struct Unit<'s, 'a> {
+    /// The block, its ORDER BY, and the definitions of its common table expressions.
+    pub parts: Vec<NodeId>,
     /// The stored tables of the block, and of its subqueries, derived tables and common table expressions.
     pub tables: Vec<&'s RoutedTable<'a>>,
     /// The table whose shard determines the shard of each joined row. It may be inside a derived table.
@@ -35,28 +39,40 @@ impl<'s, 'a> Unit<'s, 'a> {
         let common_tables = common_tables(statement, &parts)?;
         parts.extend(common_tables.iter().map(|it| it.1));
         let is_inside = |node: NodeId| contains(statement, &parts, node);
-        let tables = all.iter().filter(|it| is_inside(names.table(it.id).node));
-        let tables: Vec<_> = tables.collect();
+        let inside = tables_in(statement, &parts);
+        let tables = Vec::from_iter(inside.iter().filter_map(|it| routed(all, *it)));
         let keyspace = tables.first()?.keyspace.name;
         let is_foreign = |it: &&RoutedTable<'_>| it.table.is_none() || it.keyspace.name != keyspace;
         // The block must not refer to anything outside itself, and nothing outside may refer to its tables.
-        let is_closed = names.columns.iter().all(|column| match column.owner {
-            Owner::Table(id) => is_inside(names.table(id).node) == is_inside(column.node),
-            Owner::Item(item) => is_inside(item) || !is_inside(column.node),
-            Owner::Unknown => !is_inside(column.node) && names.block(column.block) != block,
-        });
-        if tables.iter().any(is_foreign) || !is_closed || has_outer_aggregate(statement) {
+        let (index, found) = (statement.index, statement.index.peculiarities());
+        let mut columns = parts.iter().flat_map(|it| index.columns_in(*it));
+        let is_closed = columns.all(|column| match column.owner {
+            Owner::Table(id) => inside.contains(&id),
+            Owner::Item(item) => is_inside(item),
+            Owner::Unknown => false,
+        }) && inside.iter().all(|it| index.columns_of(*it).all(is_inside))
+            && (found.unknown_columns.iter()).all(|it| names.block(it.block).node != block.node);
+        if tables.iter().any(is_foreign) || !is_closed || found.has_outer_aggregate {
             return None;
         }
+        let blocks = parts
+            .iter()
+            .flat_map(|it| index.blocks_in(statement.tree.span(*it)));
+        let own = inside
+            .iter()
+            .flat_map(|it| index.links_of(*it, || links(statement)));
         let finder = Finder {
             statement,
             all,
-            links: [links(statement), links_without_nulls(statement, all)].concat(),
+            links: own
+                .chain(links_without_nulls(statement, all, blocks))
+                .collect(),
         };
         let Rows::Sharded(anchor) = finder.joined_rows(block)? else {
             return None;
         };
         (!anchor.shards.is_empty()).then_some(Unit {
+            parts,
             tables,
             anchor,
             common_tables,
@@ -93,7 +109,7 @@ fn key_of<'a>(
     all: &[RoutedTable<'a>],
     column: &TableColumn,
 ) -> Option<ShardingKey<'a>> {
-    match all.iter().find(|it| it.id == column.table) {
+    match routed(all, column.table) {
         Some(table) if table.is_copied => None,
         Some(table) => sharding_key(statement, table, &column.name),
         None if is_lateral(statement, column.table) => None,
@@ -148,18 +164,16 @@ impl<'s, 'a> Finder<'_, 's, 'a> {
             .into_iter()
             .chain(own_order(tree, block))
             .collect();
-        let inside = (0..names.tables.len()).map(TableId);
-        let inside = inside.filter(|it| contains(self.statement, &parts, names.table(*it).node));
-        let mut tables: Vec<TableId> = inside.collect();
+        let mut tables = tables_in(self.statement, &parts);
         let derived = tables.iter().map(|it| names.table(*it).node);
         let derived = derived.filter(|it| tree.kind(*it) == NodeKind::Derived { lateral: false });
         let queries: Vec<NodeId> = derived.filter_map(|it| tree.children(it).next()).collect();
-        tables.retain(|it| !contains(self.statement, &queries, names.table(*it).node));
-        tables
+        tables = &tables - &tables_in(self.statement, &queries);
+        Vec::from_iter(tables)
     }
 
     fn rows(&self, table: TableId) -> Option<Rows<'s, 'a>> {
-        match self.all.iter().find(|it| it.id == table) {
+        match routed(self.all, table) {
             Some(stored) if stored.is_copied => Some(Rows::Everywhere),
             Some(stored) => Some(Rows::Sharded(stored)),
             None if is_lateral(self.statement, table) => Some(Rows::Everywhere),
@@ -172,7 +186,7 @@ impl<'s, 'a> Finder<'_, 's, 'a> {
         let (statement, all) = (self.statement, self.all);
         let Statement { tree, names, .. } = statement;
         let is_inside = |node| contains(statement, &[block.query], node);
-        let mut columns = names.columns.iter().filter(|it| is_inside(it.node));
+        let mut columns = statement.index.columns_in(block.query);
         let is_correlated = columns
             .any(|it| matches!(it.owner, Owner::Table(id) if !is_inside(names.table(id).node)));
         let limit = tree.child(block.query, |it| matches!(it, NodeKind::Limit { .. }));
@@ -215,14 +229,18 @@ impl<'s, 'a> Finder<'_, 's, 'a> {
             );
             key_of(self.statement, self.all, &TableColumn { table, name })
         };
-        let mut tied = vec![anchor];
-        while let Some((column, _)) = self.links.iter().find(|(column, other)| {
-            tables.contains(&column.table)
-                && !tied.contains(&column.table)
-                && tied.contains(&other.table)
+        let (mut tied, mut open) = (BTreeSet::from([anchor]), vec![anchor]);
+        let mut followers = BTreeMap::<TableId, Vec<TableId>>::new();
+        for (column, other) in &self.links {
+            if tables.binary_search(&column.table).is_ok()
                 && key(column).is_some_and(|it| Some(it) == key(other))
-        }) {
-            tied.push(column.table);
+            {
+                followers.entry(other.table).or_default().push(column.table);
+            }
+        }
+        while let Some(table) = open.pop() {
+            let next = followers.remove(&table).unwrap_or_default();
+            open.extend(next.into_iter().filter(|it| tied.insert(*it)));
         }
         tied.len() == tables.len()
     }
@@ -231,24 +249,23 @@ impl<'s, 'a> Finder<'_, 's, 'a> {
 /// The common table expressions that these parts use, directly or indirectly. `None` if the statement uses one twice.
 fn common_tables(statement: &Statement<'_>, parts: &[NodeId]) -> Option<Vec<(TableId, NodeId)>> {
     let Statement { tree, names, .. } = statement;
-    let uses = names.tables.iter().enumerate();
-    let uses = uses.filter_map(|(index, table)| match table.source {
-        Source::Query { definition, .. } if tree.kind(definition) == NodeKind::CommonTable => {
-            Some((TableId(index), definition))
-        }
-        _ => None,
-    });
-    let uses: Vec<_> = uses.collect();
-    let (mut parts, mut found) = (parts.to_vec(), Vec::new());
-    while let Some(&(table, definition)) = uses
-        .iter()
-        .find(|it| !found.contains(*it) && contains(statement, &parts, names.table(it.0).node))
-    {
-        if uses.iter().filter(|it| it.1 == definition).count() > 1 {
+    let uses = |part| {
+        let tables = statement.index.tables_in(part);
+        tables.filter_map(|table| match names.table(table).source {
+            Source::Query { definition, .. } if tree.kind(definition) == NodeKind::CommonTable => {
+                Some((table, definition))
+            }
+            _ => None,
+        })
+    };
+    let mut open = BTreeSet::from_iter(parts.iter().flat_map(|it| uses(*it)));
+    let mut found = Vec::new();
+    while let Some((table, definition)) = open.pop_first() {
+        if statement.index.peculiarities().uses[&definition] > 1 {
             return None;
         }
         found.push((table, definition));
-        parts.push(definition);
+        open.extend(uses(definition).filter(|it| !found.contains(it)));
     }
     Some(found)
 }
@@ -264,11 +281,9 @@ fn is_lateral(statement: &Statement<'_>, table: TableId) -> bool {
     statement.tree.kind(statement.names.table(table).node) == NodeKind::Derived { lateral: true }
 }
 
-/// Whether a subquery aggregates outer columns. In `SELECT (SELECT SUM(t.a)) FROM t`, SUM belongs to the outer block.
-fn has_outer_aggregate(statement: &Statement<'_>) -> bool {
-    let Statement { tree, names, .. } = statement;
-    let is_aggregate = |it: &NodeId| matches!(tree.kind(*it), NodeKind::Call { function, .. } if function.is_aggregate());
-    let is_correlated = |it| names.column(it).is_some_and(|it| names.is_correlated(it));
-    let mut aggregates = tree.descendants(tree.root()).filter(is_aggregate);
-    aggregates.any(|call| tree.descendants(call).any(is_correlated))
+fn tables_in(statement: &Statement<'_>, parts: &[NodeId]) -> BTreeSet<TableId> {
+    parts
+        .iter()
+        .flat_map(|it| statement.index.tables_in(*it))
+        .collect()
 }

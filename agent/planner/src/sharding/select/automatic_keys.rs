@@ -14,7 +14,7 @@ use crate::sharding::catalog::column::ColumnKind;
 use crate::sharding::context::Statement;
 use crate::sharding::sql::clauses::only_block;
 use crate::sharding::sql::select_item::{keep_names, value_of};
-use crate::sharding::table::RoutedTable;
+use crate::sharding::table::{RoutedTable, routed};
 
 /// A column `own` that MySQL may search by the value of `other`, through an automatic index on a derived table.
 struct Lookup {
@@ -117,7 +117,7 @@ fn kind(statement: &Statement<'_>, all: &[RoutedTable<'_>], node: NodeId) -> Opt
     let table = table_of(statement, node)?;
     let name = tree.span(tree.children(node).last()?);
     let origin = names.origin(tree, sql, ColumnName { table, name });
-    let stored = all.iter().find(|it| it.id == origin.table)?;
+    let stored = routed(all, origin.table)?;
     Some(stored.column(statement, &origin.name.name_of(sql))?.kind)
 }
 

@@ -4,7 +4,7 @@ use vt_sql::{
     IgnoreCase,
     splice::quoted,
     syntax::{
-        JoinKind, Literal, NodeId, NodeKind,
+        Literal, NodeId, NodeKind,
         names::{Block, Owner, Source, TableId},
     },
 };
@@ -12,7 +12,7 @@ use vt_sql::{
 use crate::sharding::catalog::column::{Column, ColumnKind};
 use crate::sharding::context::Statement;
 use crate::sharding::sql::select_item::value_of;
-use crate::sharding::table::{RoutedTable, identity};
+use crate::sharding::table::{RoutedTable, identity, routed};
 
 /// Resolves the columns of a statement, given its stored tables.
 pub struct ColumnResolver<'s, 'a> {
@@ -25,7 +25,7 @@ impl<'a> ColumnResolver<'_, 'a> {
     pub fn text_of(&self, table: TableId, column: &Column) -> Vec<u8> {
         let alias = self.statement.names.table(table).alias;
         let alias = alias.map(|it| it.name_of(self.statement.sql).into_owned());
-        let own = self.all.iter().find(|it| it.id == table);
+        let own = routed(self.all, table);
         let name = alias.or(own.map(|it| it.name.clone())).unwrap_or_default();
         [&quoted(&name)[..], b".", &quoted(column.name.as_bytes())].concat()
     }
@@ -45,7 +45,7 @@ impl<'a> ColumnResolver<'_, 'a> {
             .map(|it| tree.span(it).name_of(sql));
         let is_meant = |it: &&TableId| {
             let alias = names.table(**it).alias.map(|it| it.name_of(sql));
-            let own = self.all.iter().find(|used| used.id == **it);
+            let own = routed(self.all, **it);
             let name = alias.as_deref().or(own.map(|it| &it.name[..]));
             table.as_deref().is_none_or(|table| {
                 name == Some(table)
@@ -54,13 +54,8 @@ impl<'a> ColumnResolver<'_, 'a> {
                         .is_some_and(|(own, name)| own.keyspace.is_same_table(name, table))
             })
         };
-        let merges = |it: NodeId| {
-            use JoinKind::{Natural, NaturalLeft, NaturalRight};
-            let kind = tree.kind(it);
-            kind == NodeKind::Using
-                || matches!(kind, NodeKind::Join(Natural | NaturalLeft | NaturalRight))
-        };
-        if table.is_none() && tables.len() > 1 && tree.descendants(tree.root()).any(merges) {
+        let found = self.statement.index.peculiarities();
+        if table.is_none() && tables.len() > 1 && (found.has_using || found.has_natural_join) {
             return None;
         }
         let mut columns = Vec::new();
@@ -68,7 +63,7 @@ impl<'a> ColumnResolver<'_, 'a> {
             let Source::Stored { .. } = names.table(*table).source else {
                 return None;
             };
-            let used = self.all.iter().find(|it| it.id == *table)?;
+            let used = routed(self.all, *table)?;
             let visible = used.columns(self.statement).iter();
             columns.extend(visible.filter(|it| it.is_visible).map(|it| (*table, it)));
         }
@@ -85,7 +80,7 @@ impl<'a> ColumnResolver<'_, 'a> {
         let Owner::Table(table) = names.column(node)?.owner else {
             return None;
         };
-        let used = self.all.iter().find(|it| it.id == table)?;
+        let used = routed(self.all, table)?;
         Some((
             table,
             used.column(self.statement, &self.statement.column_name(node)?)?,
@@ -114,7 +109,7 @@ impl<'a> ColumnResolver<'_, 'a> {
 
     /// Whether the expressions include all columns that identify a row of the table.
     pub fn has_row_key(&self, nodes: &[NodeId], table: TableId) -> bool {
-        let used = self.all.iter().find(|it| it.id == table);
+        let used = routed(self.all, table);
         let key = used.and_then(|it| identity::columns(self.statement, it).ok());
         key.is_some_and(|key| key.iter().all(|it| self.has_column(nodes, table, it)))
     }

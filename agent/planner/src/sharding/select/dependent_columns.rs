@@ -2,6 +2,8 @@
 //! infers the dependence from a table's keys, and a union of shards has none. So the query is
 //! rewritten, after a check against one shard's real tables that the dependence holds.
 
+use std::collections::BTreeSet;
+
 use vt_sql::{
     IgnoreCase, Span,
     splice::{Splices, qualified, quoted},
@@ -18,13 +20,13 @@ use crate::sharding::context::Statement;
 use crate::sharding::plan::{Fetch, Part};
 use crate::sharding::refusal::{Refusal, construct};
 use crate::sharding::route::whole_groups::{is_same, key_of};
-use crate::sharding::table::{RoutedTable, path, unqualify};
+use crate::sharding::table::{RoutedTable, path, routed, unqualify};
 
 /// Rewrites the columns that depend on GROUP BY, in every block that reads a union of shards.
 pub fn put_dependents(
     statement: &Statement<'_>,
     all: &[RoutedTable<'_>],
-    united: &[TableId],
+    united: &BTreeSet<TableId>,
     set: usize,
     splices: &mut Splices,
 ) -> Result<(), Refusal> {
@@ -232,7 +234,7 @@ impl<'s, 'a> Dependents<'s, 'a> {
                 }
                 _ => return None,
             }
-            let used = self.all.iter().find(|it| it.id == TableId(index))?;
+            let used = routed(self.all, TableId(index))?;
             let shard = used.keyspace.shards.iter().find(|it| it.set == set)?;
             home.get_or_insert((&shard.schema, &used.name));
             let name = qualified(&shard.schema, &used.name);

@@ -15,6 +15,7 @@ use super::columns::ColumnResolver;
 use crate::sharding::catalog::column::Column;
 use crate::sharding::context::Statement;
 use crate::sharding::route::whole_groups::{group_keys, is_grouped, own_nodes, own_order};
+use crate::sharding::table::routed;
 
 /// An expression that needs the instant of a TIMESTAMP column: a key of ORDER BY, or `UNIX_TIMESTAMP(column)`.
 pub struct Instant<'a> {
@@ -30,10 +31,11 @@ impl<'a> Instant<'a> {
     /// Those of a block. With DISTINCT it has none, because it could not sort by a column that it does not return.
     pub fn all_of(resolver: &ColumnResolver<'_, 'a>, block: &Block) -> Vec<Self> {
         let Statement { tree, .. } = resolver.statement;
-        let mut columns = resolver
-            .all
+        let tables = block
+            .tables
             .iter()
-            .flat_map(|it| it.columns(resolver.statement));
+            .filter_map(|it| routed(resolver.all, *it));
+        let mut columns = tables.flat_map(|it| it.columns(resolver.statement));
         if resolver.statement.kind() != NodeKind::Query
             || tree.is_distinct(block.node) != Some(false)
             || !columns.any(|it| it.form == Form::Timestamp)
@@ -54,7 +56,7 @@ impl<'a> Instant<'a> {
         let calls = own.into_iter().filter(is_result);
         let calls = calls.filter_map(|it| Some((it, unix_time_of(resolver, it)?)));
         let all = sorts.chain(calls).filter_map(|(node, (table, column))| {
-            let own = resolver.all.iter().find(|it| it.id == table)?;
+            let own = routed(resolver.all, table)?;
             let mut columns = own.columns(resolver.statement).iter();
             Some(Instant {
                 node,

@@ -67,7 +67,7 @@ impl<'s, 'a> Listing<'s, 'a> {
 pub fn outermost_block<'a>(statement: &Statement<'a>) -> Option<&'a Block> {
     let tree = statement.tree;
     let select = tree.child(tree.root(), |it| matches!(it, NodeKind::Select { .. }))?;
-    statement.names.blocks.iter().find(|it| it.node == select)
+    statement.index.block_of(select)
 }
 
 /// Whether the block has groups, aggregates, HAVING or window functions of its own.

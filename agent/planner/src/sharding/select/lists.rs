@@ -4,13 +4,12 @@
 use std::collections::BTreeMap;
 
 use vt_sql::{
-    LexOptions, Lexer, Span,
+    Span,
     syntax::{NodeKind, names::Value},
 };
 use vt_vschema::vindex::Destination;
 
 use crate::sharding::context::Statement;
-use crate::sharding::plan::{Part, Route};
 use crate::sharding::route::joins::sharding_key_of;
 use crate::sharding::sql::literal::Key;
 use crate::sharding::table::{RoutedTable, identity, owners};
@@ -26,13 +25,12 @@ pub fn shards_of(table: &RoutedTable<'_>, key: Key<'_>) -> Option<Vec<usize>> {
 
 /// Splits IN lists of sharding keys so that each shard gets only its own values, and records other long lists.
 pub fn divide(statement: &Statement<'_>, table: &mut RoutedTable<'_>) {
-    let Statement {
-        tree, names, sql, ..
-    } = statement;
+    let Statement { tree, sql, .. } = statement;
     if table.is_copied || table.shards.len() < 2 {
         return;
     }
-    for fact in names.facts.iter().filter(|it| it.column.table == table.id) {
+    let (id, facts) = (table.id, statement.index.facts_of(table.id));
+    for (_, fact) in facts.filter(|it| it.1.column.table == id) {
         let Value::OneOf(list) = fact.value else {
             continue;
         };
@@ -72,34 +70,5 @@ pub fn divide(statement: &Statement<'_>, table: &mut RoutedTable<'_>) {
                 .or_default()
                 .replace(span, values.join(&b", "[..]));
         }
-    }
-}
-
-/// If a shard gets a long IN list, adds an optimizer hint against index dives to all the plan's statements.
-pub fn with_hints(statement: &Statement<'_>, all: &[RoutedTable<'_>], mut route: Route) -> Route {
-    if all.iter().any(|it| it.reduction.has_long_list) {
-        let hint = |part: &mut Part| skip_index_dives(part, statement.options);
-        route.parts_mut().into_iter().for_each(hint);
-        statement.change_fetches(hint);
-    }
-    route
-}
-
-/// Adds a hint to estimate long IN lists from statistics. Otherwise each shard makes two index dives for every value.
-pub fn skip_index_dives(part: &mut Part, options: &LexOptions) {
-    let text = &part.text.bytes;
-    let select =
-        Lexer::new(text, options).find(|it| it.span.of(text).eq_ignore_ascii_case(b"SELECT"));
-    let Some(end) = select.map(|it| it.span.end) else {
-        return;
-    };
-    // Add no hint if there may be one already: a SELECT allows one hint comment, and one SET_VAR per variable.
-    let has_own = text[end..].trim_ascii_start().starts_with(b"/*")
-        || text
-            .windows(7)
-            .any(|it| it.eq_ignore_ascii_case(b"SET_VAR"));
-    if !has_own {
-        let hint = format!(" /*+ SET_VAR(eq_range_index_dive_limit = {LONG_LIST}) */ ");
-        part.text.insert(end, hint.as_bytes());
     }
 }

@@ -1,9 +1,11 @@
 //! Finds the columns that a union of shards has to return. A column that only the shards' own conditions read stays in
 //! the shards.
 
+use std::collections::BTreeSet;
+
 use vt_sql::{
-    IgnoreCase,
-    syntax::{JoinKind, NodeId, NodeKind, names::Owner},
+    IgnoreCase, Span,
+    syntax::{NodeId, NodeKind},
 };
 
 use crate::sharding::catalog::column::{Column, ColumnKind};
@@ -21,7 +23,7 @@ pub fn needed<'a>(
     statement: &Statement<'a>,
     table: &RoutedTable<'_>,
 ) -> Result<Needed<'a>, Refusal> {
-    let Statement { tree, names, .. } = statement;
+    let Statement { tree, index, .. } = statement;
     let all = table.columns(statement);
     if all.is_empty() {
         return Err(Refusal::UnknownTable {
@@ -29,18 +31,24 @@ pub fn needed<'a>(
             table: String::from_utf8_lossy(&table.name).into_owned(),
         });
     }
-    let filters = names.filters.iter();
-    let filters = filters.filter(|it| it.table == table.id && it.is_repeatable);
+    let filters = index.filters_of(table.id).filter(|it| it.is_repeatable);
     let filters: Vec<NodeId> = filters.map(|it| it.condition).collect();
     let mut left_to_shards = table.reduction.subqueries.clone();
-    let named = |root: NodeId, skipped: &[NodeId]| {
-        let found = column_names(statement, table, root, skipped);
+    let (peculiarities, mentions) = (index.peculiarities(), mentions(statement, table));
+    let named = |mentions: &[Span]| {
+        let found = BTreeSet::from_iter(mentions.iter().map(|it| it.name_of(statement.sql)));
         let is_named = |column: &&Column| found.iter().any(|it| column.name.eq_ignore_case(it));
         all.iter().filter(is_named).collect::<Vec<_>>()
     };
+    let within = |node: NodeId| {
+        let (part, before) = (tree.span(node), |at| {
+            mentions.partition_point(|it| it.start < at)
+        });
+        before(part.start)..before(part.end)
+    };
     let reads_all = reads_all(statement, table);
-    if reads_all || names.columns.iter().any(|it| it.owner == Owner::Unknown) {
-        let named = named(tree.root(), &[]);
+    if reads_all || !peculiarities.unknown_columns.is_empty() {
+        let named = named(&mentions);
         if reads_all && let Some(hidden) = named.iter().find(|it| !it.is_visible) {
             return construct(format!(
                 "* together with the invisible column {}, over several shards; list the columns instead of *",
@@ -53,13 +61,21 @@ pub fn needed<'a>(
             left_to_shards,
         });
     }
-    let mut columns = named(tree.root(), &[&filters[..], &left_to_shards].concat());
+    let mut others = Vec::from_iter(mentions.iter().copied().map(Some));
+    for condition in filters.iter().chain(&left_to_shards) {
+        others[within(*condition)].fill(None);
+    }
+    let mut columns = named(&Vec::from_iter(others.into_iter().flatten()));
     // Other filters also stay in the outer query, because ONLY_FULL_GROUP_BY infers from `a = 1` that `a` has one
     // value. Filters on BIT columns do not: MySQL's automatic index on a derived table compares BIT with a string
     // differently, so a second evaluation could drop rows that the shards found.
     let keeps_filter_in_shards =
         |column: &&Column| !columns.contains(column) || column.kind == ColumnKind::Bit;
-    let needs_more = |filter: &NodeId| named(*filter, &[]).iter().any(keeps_filter_in_shards);
+    let needs_more = |filter: &NodeId| {
+        named(&mentions[within(*filter)])
+            .iter()
+            .any(keeps_filter_in_shards)
+    };
     left_to_shards.extend(filters.into_iter().filter(needs_more));
     if columns.is_empty() {
         // If no column is needed, select any one: COUNT(*) still needs the rows.
@@ -71,35 +87,20 @@ pub fn needed<'a>(
     })
 }
 
-/// The names under `root` that may refer to a column of the table.
-fn column_names(
-    statement: &Statement<'_>,
-    table: &RoutedTable<'_>,
-    root: NodeId,
-    skipped: &[NodeId],
-) -> Vec<Vec<u8>> {
-    let Statement {
-        tree, sql, names, ..
-    } = statement;
-    let name = |node: NodeId| tree.span(node).name_of(sql).into_owned();
-    let (mut found, mut open) = (Vec::new(), vec![root]);
-    while let Some(node) = open.pop() {
-        match tree.kind(node) {
-            _ if skipped.contains(&node) => {}
-            NodeKind::Column => match names.column(node).map(|it| it.owner) {
-                Some(Owner::Table(other)) if other != table.id => {}
-                _ => found.extend(tree.children(node).last().map(name)),
-            },
-            NodeKind::Using => found.extend(tree.children(node).map(name)),
-            _ => open.extend(tree.children(node)),
-        }
-    }
-    found
+/// The names that may refer to a column of the table, in the order of the text.
+fn mentions(statement: &Statement<'_>, table: &RoutedTable<'_>) -> Vec<Span> {
+    let Statement { tree, index, .. } = statement;
+    let own = index
+        .columns_of(table.id)
+        .filter_map(|it| tree.children(it).last());
+    let names = own.chain(index.peculiarities().loose_names.iter().copied());
+    let mut all = Vec::from_iter(names.map(|it| tree.span(it)));
+    all.sort_unstable_by_key(|it| it.start);
+    all
 }
 
 /// Whether the statement may read columns that it does not name.
 fn reads_all(statement: &Statement<'_>, table: &RoutedTable<'_>) -> bool {
-    use JoinKind::{Natural, NaturalLeft, NaturalRight};
     let Statement {
         tree, sql, names, ..
     } = statement;
@@ -115,12 +116,7 @@ fn reads_all(statement: &Statement<'_>, table: &RoutedTable<'_>) -> bool {
                 !it.is_ascii() || it.eq_ignore_case(alias.as_deref().unwrap_or(&table.name))
             })
     };
-    let is_natural = |node| {
-        matches!(
-            tree.kind(node),
-            NodeKind::Join(Natural | NaturalLeft | NaturalRight)
-        )
-    };
+    let peculiarities = statement.index.peculiarities();
     // The `*` in `EXISTS (SELECT * FROM t WHERE ..)` reads no column.
     let only_counts = || {
         let is_plain = |it| {
@@ -129,15 +125,15 @@ fn reads_all(statement: &Statement<'_>, table: &RoutedTable<'_>) -> bool {
                 NodeKind::SelectList | NodeKind::From | NodeKind::Where
             )
         };
-        let mut exists = tree
-            .descendants(tree.root())
-            .filter(|it| tree.kind(*it) == NodeKind::Exists);
         tree.children(block.query).eq([block.node])
             && tree.children(block.node).all(is_plain)
-            && exists.any(|it| tree.descendants(it).nth(2) == Some(block.query))
+            && peculiarities
+                .tested_queries
+                .binary_search(&block.query)
+                .is_ok()
     };
     let list = tree.child(block.node, |it| it == NodeKind::SelectList);
     tree.kind(block.node) == NodeKind::Table
         || list.is_some_and(|it| tree.children(it).any(is_own_star)) && !only_counts()
-        || tree.descendants(tree.root()).any(is_natural)
+        || peculiarities.has_natural_join
 }

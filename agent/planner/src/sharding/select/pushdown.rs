@@ -19,11 +19,12 @@ mod types;
 
 use std::cell::RefCell;
 use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
 
 use vt_sql::{
     splice::Splices,
     syntax::{
-        NodeId, NodeKind,
+        Function, NodeId, NodeKind,
         names::{Block, Owner, TableId, is_repeatable_with_subqueries},
     },
 };
@@ -40,7 +41,7 @@ use crate::sharding::catalog::column::Column;
 use crate::sharding::context::Statement;
 use crate::sharding::route::derived::select_of;
 use crate::sharding::route::unit::{Unit, is_sharded_by};
-use crate::sharding::route::whole_groups::{has_whole_groups, own_order};
+use crate::sharding::route::whole_groups::{has_whole_groups, own_nodes, own_order};
 use crate::sharding::sql::select_item::value_of;
 use crate::sharding::table::{RoutedTable, unqualify};
 
@@ -65,11 +66,13 @@ struct Pushdown<'s, 'a> {
     all: &'s [RoutedTable<'a>],
     block: &'s Block,
     shape: Shape,
+    /// Whether grouping is left to the answering server, since an aggregate like GROUP_CONCAT has no partial results.
+    groups_afterwards: bool,
     unit: Unit<'s, 'a>,
     named: ColumnResolver<'s, 'a>,
     instants: Vec<Instant<'a>>,
     /// The edits for all shards: remove keyspace qualifiers, which name no real schema, and preserve YEAR() results.
-    unqualified: Splices,
+    unqualified: &'s Splices,
     /// The client's GROUP BY expressions, each with the index of its column among those that the shards send.
     keys: Vec<(NodeId, usize)>,
     /// Set if the shards send final result rows, and not the inputs for computing them.
@@ -86,19 +89,20 @@ pub fn push_down(
     all: &[RoutedTable<'_>],
     set: usize,
     splices: &mut Splices,
-) -> Vec<TableId> {
+) -> BTreeSet<TableId> {
     let tree = statement.tree;
-    let mut done = Vec::new();
+    let mut done = BTreeSet::new();
     if tree.kind(tree.root()) != NodeKind::Query || !all.iter().any(|it| needs_union(it, set)) {
         return done;
     }
+    let unqualified = unqualified(statement, all);
     for block in outermost_first(statement) {
         // Skip a subquery that already runs in the shards as part of an enclosing query block.
         let is_done = |it: &TableId| done.contains(it);
         if block.tables.iter().any(is_done) {
             continue;
         }
-        let Some(mut pushdown) = Pushdown::of(statement, all, block) else {
+        let Some(mut pushdown) = Pushdown::of(statement, all, block, &unqualified) else {
             continue;
         };
         let tables: Vec<TableId> = pushdown.unit.tables.iter().map(|it| it.id).collect();
@@ -121,7 +125,8 @@ pub fn push_short_page(
     set: usize,
     rows: u64,
 ) -> Option<Splices> {
-    let mut pushdown = Pushdown::of(statement, all, outermost_block(statement)?)?;
+    let unqualified = unqualified(statement, all);
+    let mut pushdown = Pushdown::of(statement, all, outermost_block(statement)?, &unqualified)?;
     (pushdown.unit.tables.len() == all.len()).then_some(())?;
     pushdown.split()?;
     let key = pushdown.value(*pushdown.list().last()?);
@@ -133,6 +138,13 @@ pub fn push_short_page(
     splices.insert(span.end, [b", ", &name_of(column)[..], b")"].concat());
     splices.extend(pushdown.source(set)?);
     Some(splices)
+}
+
+fn unqualified(statement: &Statement<'_>, all: &[RoutedTable<'_>]) -> Splices {
+    let mut splices = Splices::default();
+    unqualify(statement, all, &mut splices);
+    types::keep_years(statement, &mut splices);
+    splices
 }
 
 /// Whether the answering server needs a union or a fetch, because the table is not in a single schema on it.
@@ -152,14 +164,17 @@ fn outermost_first<'a>(statement: &Statement<'a>) -> Vec<&'a Block> {
     let tree = statement.tree;
     let nodes = tree.descendants(tree.root());
     let definitions = nodes.filter(|it| tree.kind(*it) == NodeKind::CommonTable);
-    let definitions: Vec<_> = definitions.map(|it| tree.span(it)).collect();
+    let mut around = BTreeMap::<NodeId, Vec<_>>::new();
+    for span in definitions.map(|it| tree.span(it)) {
+        for block in statement.index.blocks_in(span) {
+            around
+                .entry(block.node)
+                .or_default()
+                .push(Reverse(span.start));
+        }
+    }
     let mut blocks: Vec<&Block> = statement.names.blocks.iter().collect();
-    blocks.sort_by_key(|block| {
-        let around = definitions
-            .iter()
-            .filter(|it| it.contains(tree.span(block.node)));
-        around.map(|it| Reverse(it.start)).collect::<Vec<_>>()
-    });
+    blocks.sort_by_key(|it| around.get(&it.node));
     blocks
 }
 
@@ -168,6 +183,7 @@ impl<'s, 'a> Pushdown<'s, 'a> {
         statement: &'s Statement<'a>,
         all: &'s [RoutedTable<'a>],
         block: &'s Block,
+        unqualified: &'s Splices,
     ) -> Option<Self> {
         let shape = Shape::of(statement, block)?;
         let unit = Unit::of(statement, all, block, shape.order)?;
@@ -183,15 +199,16 @@ impl<'s, 'a> Pushdown<'s, 'a> {
         if inherits_order || !definitions.all(|it| can_run_in_a_shard(statement, it.1)) {
             return None;
         }
-        let mut unqualified = Splices::default();
-        unqualify(statement, all, &mut unqualified);
-        types::keep_years(statement, &mut unqualified);
+        let own = own_nodes(statement.tree, block).into_iter();
+        let mut functions = own.filter_map(|it| statement.tree.function(it));
         let named = ColumnResolver { statement, all };
         Some(Pushdown {
             statement,
             all,
             block,
             shape,
+            groups_afterwards: functions
+                .any(|it| matches!(it, Function::GroupConcat | Function::OtherAggregate)),
             unit,
             instants: Instant::all_of(&named, block),
             named,

@@ -13,6 +13,8 @@ mod probed_rows;
 mod sizes;
 mod subqueries;
 
+use std::collections::BTreeSet;
+
 use vt_sql::syntax::{NodeKind, names::TableId};
 
 use self::edges::Edge;
@@ -122,7 +124,7 @@ pub fn may_reduce(statement: &Statement<'_>, all: &[RoutedTable<'_>]) -> bool {
 fn reduce_until_enough<'a>(
     statement: &Statement<'a>,
     all: &[RoutedTable<'a>],
-    (edges, pushed): (&[Edge<'a>], &[TableId]),
+    (edges, pushed): (&[Edge<'a>], &BTreeSet<TableId>),
     mut first_rows: Vec<Option<FirstRows<'a>>>,
     sizes: &[Option<Size>],
 ) -> Result<Vec<RoutedTable<'a>>, Refusal> {
@@ -167,7 +169,7 @@ struct Reducer<'s, 'a> {
     all: Vec<RoutedTable<'a>>,
     edges: &'s [Edge<'a>],
     /// The tables whose joins run in the shards.
-    pushed: &'s [TableId],
+    pushed: &'s BTreeSet<TableId>,
     limits: KeyLimits,
     first_rows: &'s [Option<FirstRows<'a>>],
     /// Each table's estimated size. `None` if it is not known without asking a server.

@@ -59,12 +59,9 @@ impl<'s, 'a> Scan<'s, 'a> {
 
     /// The locking clause. A write locks its source rows implicitly; a fetch from another server needs FOR SHARE.
     fn lock(&self, inline: bool) -> &[u8] {
-        let Statement { tree, catalog, .. } = self.statement;
-        let is_write = matches!(
-            tree.kind(tree.root()),
-            NodeKind::Insert { .. } | NodeKind::Update { .. } | NodeKind::Delete { .. }
-        );
-        if self.lock.is_empty() && !inline && is_write && catalog.locks_sources() {
+        let is_write = self.statement.kind() != NodeKind::Query;
+        if self.lock.is_empty() && !inline && is_write && self.statement.source().locks_all_reads()
+        {
             b" FOR SHARE"
         } else {
             &self.lock
@@ -90,8 +87,8 @@ impl<'s, 'a> Scan<'s, 'a> {
     fn filters(&self, shard: usize, inline: bool) -> impl Iterator<Item = Cow<'_, [u8]>> {
         let Statement { tree, sql, .. } = self.statement;
         let lists = self.table.reduction.lists.get(&shard);
-        let all = self.statement.names.filters.iter();
-        all.filter(move |it| it.table == self.table.id && (it.is_repeatable || inline))
+        let all = self.statement.index.filters_of(self.table.id);
+        all.filter(move |it| it.is_repeatable || inline)
             .map(move |it| match lists {
                 Some(lists) => lists.within(sql, tree.span(it.condition)).bytes.into(),
                 None => self.statement.text(it.condition).into(),

@@ -1,6 +1,6 @@
 //! Chooses the server that runs a statement, and rewrites the statement's tables for that server.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use vt_sql::{
     Span,
@@ -94,7 +94,7 @@ impl Target {
         statement: &Statement<'_>,
         all: &[RoutedTable<'_>],
         shard: Option<usize>,
-        (mut united, mut splices): (Vec<TableId>, Splices),
+        (mut united, mut splices): (BTreeSet<TableId>, Splices),
     ) -> Result<Splices, Refusal> {
         let grouped = united.clone();
         let resolver = ColumnResolver { statement, all };
@@ -109,16 +109,12 @@ impl Target {
             let own_instants = Instant::of_table(&resolver, table.id);
             if let Some(conditions) = put(statement, (table, &own_instants), self, &mut splices)? {
                 instants.extend(own_instants);
-                united.push(table.id);
+                united.insert(table.id);
                 left_to_shards.extend(conditions);
             }
         }
         if !united.is_empty() {
-            let rows: Vec<TableId> = united
-                .iter()
-                .copied()
-                .filter(|it| !grouped.contains(it))
-                .collect();
+            let rows = &united - &grouped;
             put_dependents(statement, all, &rows, self.set, &mut splices)?;
             put_workarounds(statement, all, &mut splices)?;
             put_locks(statement, all, &united, &mut splices);
@@ -186,7 +182,7 @@ fn put(
 pub fn pushed_down(
     statement: &Statement<'_>,
     all: &[RoutedTable<'_>],
-) -> Result<Vec<TableId>, Refusal> {
+) -> Result<BTreeSet<TableId>, Refusal> {
     let set = Target::of(all).set;
     Ok(statement.without_fetches(|| push_down(statement, all, set, &mut Splices::default())))
 }
@@ -195,14 +191,16 @@ pub fn pushed_down(
 fn put_locks(
     statement: &Statement<'_>,
     all: &[RoutedTable<'_>],
-    united: &[TableId],
+    united: &BTreeSet<TableId>,
     splices: &mut Splices,
 ) {
     let Statement { tree, sql, .. } = statement;
     for lock in tree.descendants(tree.root()) {
-        let is_lock = matches!(tree.kind(lock), NodeKind::Lock { .. });
+        if !matches!(tree.kind(lock), NodeKind::Lock { .. }) {
+            continue;
+        }
         let named: Vec<Span> = tree.children(lock).map(|it| tree.span(it)).collect();
-        let (true, [first, .., last] | [first @ last]) = (is_lock, &named[..]) else {
+        let ([first, .., last] | [first @ last]) = &named[..] else {
             continue;
         };
         let is_kept =

@@ -64,9 +64,8 @@ impl<'s, 'a> UnionBranches<'s, 'a> {
     }
 
     fn branches(&self, list: &[u8], shards: &[usize], inline: bool) -> Vec<u8> {
-        let filters = self.statement.names.filters.iter();
-        let filters =
-            filters.filter(|it| it.table == self.table.id && (it.is_repeatable || inline));
+        let filters = self.statement.index.filters_of(self.table.id);
+        let filters = filters.filter(|it| it.is_repeatable || inline);
         let conditions = filters.count() + self.table.reduction.subqueries.len();
         let limit = first_rows(self.statement, self.table, conditions).unwrap_or_default();
         let branches = shards
@@ -133,13 +132,8 @@ impl<'s, 'a> UnionBranches<'s, 'a> {
 
 /// Whether each shard's branch of the table's UNION gets the LIMIT of the enclosing SELECT.
 pub fn limits_rows(statement: &Statement<'_>, table: &RoutedTable<'_>) -> bool {
-    let filters = statement.names.filters.iter();
-    first_rows(
-        statement,
-        table,
-        filters.filter(|it| it.table == table.id).count(),
-    )
-    .is_some()
+    let filters = statement.index.filters_of(table.id);
+    first_rows(statement, table, filters.count()).is_some()
 }
 
 /// The ORDER BY and LIMIT for each shard, if the statement's first rows must be among this table's first rows.

@@ -33,7 +33,7 @@ pub fn only_block<'a>(statement: &Statement<'a>, subquery: NodeId) -> Option<&'a
     let select = tree.child(tree.children(subquery).next()?, |it| {
         matches!(it, NodeKind::Select { .. })
     })?;
-    statement.names.blocks.iter().find(|it| it.node == select)
+    statement.index.block_of(select)
 }
 
 /// Whether an aggregate or window function may work on the rows of this block. In `(SELECT SUM(t.a))` the sum belongs to the block of `t`.
@@ -79,6 +79,26 @@ pub fn resolved(statement: &Statement<'_>, block: &Block, item: NodeId) -> Optio
     };
     let mut columns = tree.descendants(value).filter_map(|it| names.column(it));
     (!is_number(value) && columns.all(|it| matches!(it.owner, Owner::Table(_)))).then_some(value)
+}
+
+/// The block's ORDER BY clause, with the aliases and positions of its select list resolved. `None` if one is uncertain.
+pub fn order_by(statement: &Statement<'_>, block: &Block) -> Option<Vec<u8>> {
+    let tree = statement.tree;
+    let order = tree.child(block.query, |it| it == NodeKind::OrderBy);
+    let mut text = Vec::new();
+    for sort in order.into_iter().flat_map(|it| tree.children(it)) {
+        let value = resolved(statement, block, tree.children(sort).next()?)?;
+        text.extend_from_slice(if text.is_empty() {
+            b" ORDER BY "
+        } else {
+            b", "
+        });
+        text.extend_from_slice(statement.text(value));
+        if tree.kind(sort) == (NodeKind::Sort { descending: true }) {
+            text.extend_from_slice(b" DESC");
+        }
+    }
+    Some(text)
 }
 
 /// Adds a condition to the WHERE of a SELECT that has a FROM.

@@ -63,7 +63,7 @@ fn a_plan_lists_the_planner_passes_that_produced_it() {
         ("TABLE customer", "plain_syntax stream"),
         (
             "INSERT INTO orders () VALUES (1, 2, 3)",
-            "column_list insert_rows",
+            "column_list insert_keys insert_rows",
         ),
         ("DELETE FROM customer WHERE id = 1", "local_write"),
     ] {

@@ -7,7 +7,7 @@ use crate::sharding::*;
 
 pub struct Shop {
     pub may_scatter: bool,
-    pub locks_sources: bool,
+    pub isolation: Isolation,
     pub has_safe_updates: bool,
     vschema: CompiledKeyspace,
     shards: Vec<Shard>,
@@ -26,7 +26,7 @@ impl Shop {
         Shop {
             vschema: document.compile().unwrap(),
             may_scatter: true,
-            locks_sources: true,
+            isolation: Isolation::RepeatableRead,
             has_safe_updates: false,
             shards: (0..4).map(|it| shard(schemas[it], it / 3)).collect(),
             unsharded: vec![shard("office", 0)],
@@ -89,8 +89,8 @@ impl Catalog for Shop {
         self.may_scatter
     }
 
-    fn locks_sources(&self) -> bool {
-        self.locks_sources
+    fn isolation(&self) -> Isolation {
+        self.isolation
     }
 
     fn has_safe_updates(&self) -> bool {

@@ -103,7 +103,9 @@ fn answer(question: &Question, text: &str) -> Answer {
 
 fn describe(sql: &str, given: &[&str]) -> String {
     let mut shop = Shop::new(VSCHEMA, ["s0", "s1", "s2", "s3"], &TABLES);
-    shop.locks_sources = !sql.starts_with("/* READ COMMITTED */");
+    if sql.starts_with("/* READ COMMITTED */") {
+        shop.isolation = Isolation::ReadCommitted;
+    }
     shop.has_safe_updates = sql.starts_with("/* sql_safe_updates */");
     let (options, modes) = (LexOptions::default(), Modes::default());
     let mut answers = Answers::default();
@@ -132,6 +134,11 @@ fn describe(sql: &str, given: &[&str]) -> String {
                 answers.add(question.clone(), Answer::Nothing);
                 continue;
             }
+            Question::WatchMoves(rows) => {
+                shown += &format!("? watch moves: {}\n", String::from_utf8_lossy(&rows.table));
+                answers.add(question.clone(), Answer::Nothing);
+                continue;
+            }
             Question::Numbers { sequence, count } => {
                 let (keyspace, sequence) =
                     (&sequence.keyspace, String::from_utf8_lossy(&sequence.table));
@@ -147,11 +154,37 @@ fn describe(sql: &str, given: &[&str]) -> String {
     }
 }
 
+fn part(part: &Part) -> String {
+    let text = String::from_utf8_lossy(&part.text.bytes);
+    format!("{}: {text}\n", part.schema)
+}
+
+fn show_step(step: &StepKind) -> String {
+    let line = |title: &str, sql: &[u8]| format!("{title}{}\n", String::from_utf8_lossy(sql));
+    match step {
+        StepKind::Part(it) => part(it),
+        StepKind::Copies(all) => Vec::from_iter(all.iter().map(part)).join("= "),
+        StepKind::Statement(sql) => line("", sql),
+        StepKind::Lookup(sql) => line("ahead: ", sql),
+        StepKind::Leave(it) => format!("after the commit: {}\n", it.vindex),
+        StepKind::TakeOver { old: it, .. } => format!("takes over: {}\n", it.vindex),
+        StepKind::Moved(it) => line("moved: ", &it.table),
+        StepKind::Unique(it) => {
+            format!(
+                "check unique key {}: {} rows\n",
+                it.search.key,
+                it.rows.len()
+            )
+        }
+        StepKind::Cascade(it) => line("cascade: ", &it.sql),
+        StepKind::Forbid(it) => line("forbid: ", &it.0.sql),
+        StepKind::Fail(error) => format!("fail: {error}\n"),
+        StepKind::Warn(error) => format!("warn: {error}\n"),
+        StepKind::RaiseSequence { sequence, .. } => line("raises ", &sequence.table),
+    }
+}
+
 fn show(plan: &Plan) -> String {
-    let part = |part: &Part| {
-        let text = String::from_utf8_lossy(&part.text.bytes).into_owned();
-        format!("{}: {text}\n", part.schema)
-    };
     let mut shown: String = plan.fetches.iter().map(|it| part(&it.part)).collect();
     if let Some(id) = plan.new_ids.as_ref().map(|it| it.ids.start()) {
         shown += &format!("insert id {id}\n");
@@ -171,36 +204,7 @@ fn show(plan: &Plan) -> String {
                         (true, false) => "+ ",
                         (true, true) => "2 ",
                     };
-                    let what = match &step.what {
-                        StepKind::Part(it) => part(it),
-                        StepKind::Statement(sql) => {
-                            format!("{}\n", String::from_utf8_lossy(sql))
-                        }
-                        StepKind::Lookup(sql) => {
-                            format!("ahead: {}\n", String::from_utf8_lossy(sql))
-                        }
-                        StepKind::Leave(it) => format!("after the commit: {}\n", it.vindex),
-                        StepKind::TakeOver { old: it, .. } => {
-                            format!("takes over: {}\n", it.vindex)
-                        }
-                        StepKind::Unique(it) => format!(
-                            "check unique key {}: {} rows\n",
-                            it.search.key,
-                            it.rows.len()
-                        ),
-                        StepKind::Cascade(it) => {
-                            format!("cascade: {}\n", String::from_utf8_lossy(&it.sql))
-                        }
-                        StepKind::Forbid(it) => {
-                            format!("forbid: {}\n", String::from_utf8_lossy(&it.0.sql))
-                        }
-                        StepKind::Fail(error) => format!("fail: {error}\n"),
-                        StepKind::Warn(error) => format!("warn: {error}\n"),
-                        StepKind::RaiseSequence { sequence, .. } => {
-                            format!("raises {}\n", String::from_utf8_lossy(&sequence.table))
-                        }
-                    };
-                    format!("{counts}{what}")
+                    format!("{counts}{}", show_step(&step.what))
                 })
                 .collect(),
             Route::Ask(question) => format!("{question:?}\n"),

@@ -1,7 +1,7 @@
 //! Table DDL in a sharded keyspace: the checks before it, and the updates of vschema entries, lookup rows and sequences
 //! after it.
 
-use std::rc::Rc;
+use std::sync::Arc;
 
 use tokio::time::sleep;
 use vt_interpreter::{Changes, Servers};
@@ -27,7 +27,7 @@ use crate::execute::{DUPLICATE_ENTRY, Executor, ServerStatement};
 pub struct TableDdl {
     pub(super) changes: ddl::Changes,
     pub(super) shards: Vec<Shard>,
-    vschema: Rc<CompiledKeyspace>,
+    vschema: Arc<CompiledKeyspace>,
     is_temporary: bool,
     source: Option<Source>,
 }
@@ -58,7 +58,7 @@ impl TableDdl {
         Self {
             changes: definition.changes.clone(),
             shards: home.shards.to_vec(),
-            vschema: Rc::clone(home.vschema),
+            vschema: Arc::clone(home.vschema),
             is_temporary,
             source,
         }
@@ -89,13 +89,13 @@ impl<'a> DdlRun<'_, 'a> {
         let (mut all, mut steps, mut vschema) = (
             Vec::new(),
             VschemaSteps::default(),
-            Rc::clone(&tables.vschema),
+            Arc::clone(&tables.vschema),
         );
         if !tables.is_temporary {
             let inspector = self.inspector()?;
             let mut draft = inspector.draft(&tables.vschema);
             let entry = inspector.plan_entry(changes, &mut draft, true).await?;
-            vschema = Rc::new(draft.compiled);
+            vschema = Arc::new(draft.compiled);
             all = inspector.check_statement(changes, &vschema).await?;
             steps = entry.and(inspector.plan_renames(changes, &vschema).await?);
         }

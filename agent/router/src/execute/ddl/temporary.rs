@@ -1,6 +1,6 @@
 //! Temporary tables of a sharded keyspace. They are in its first shard, on the session's own connection.
 
-use std::rc::Rc;
+use std::sync::Arc;
 
 use vt_planner::ddl::{Definition, Verb};
 use vt_planner::sharding::Column;
@@ -117,7 +117,7 @@ impl DdlRun<'_, '_> {
                 name: name.clone(),
                 columns: columns.collect(),
             };
-            executor.state.pins.temporary_tables.push(Rc::new(table));
+            executor.state.pins.temporary_tables.push(Arc::new(table));
         }
         Ok(())
     }

@@ -2,9 +2,10 @@
 
 use mysql_async::prelude::Queryable;
 use mysql_async::{Conn, Error};
+use vt_kit::eventually;
 
 use super::{Testbed, number};
-use crate::server::TestRouter;
+use crate::server::{TestRouter, code};
 
 /// A chain of common table expressions. In the FROM clause `from`, `@` stands for the previous expression's name.
 fn chain(length: usize, from: &str) -> String {
@@ -30,19 +31,35 @@ pub async fn limits_are_named(bed: &mut Testbed) {
         let (open, close) = ("(SELECT id FROM ".repeat(depth), ") AS t".repeat(depth));
         format!("SELECT COUNT(*) FROM {open}product{close}")
     };
-    bed.same(&[&chain(20, "@ a"), &nested(20)]).await;
+    let within = |depth: usize| {
+        let open = " AND id IN (SELECT amount FROM product WHERE id = 1".repeat(depth);
+        format!(
+            "SELECT id FROM product WHERE id = 1{open}{}",
+            ")".repeat(depth)
+        )
+    };
+    let enclosed = |depth: usize| {
+        let (open, close) = ("(".repeat(depth), ")".repeat(depth));
+        format!("SELECT {open}SUM(id){close} FROM product")
+    };
+    bed.same(&[&chain(20, "@ a"), &nested(60), &within(45), &enclosed(99)])
+        .await;
     // Deeper than a server allows, so it is only planned.
     let deepest = format!("VEXPLAIN PLAN {}", chain(98, "@ a"));
     bed.spread.query_drop(deepest).await.unwrap();
     let unions = format!("TABLE product{}", " UNION TABLE product".repeat(2_000));
     let assignments = format!("SET @a = 1{}", ",@a=1".repeat(100_000));
     for (sql, words) in [
+        (nested(64), "63 levels of subqueries"),
+        (enclosed(101), "100 of parentheses"),
+        (enclosed(100_000), "100 of parentheses"),
+        (nested(127), "126 parentheses around a query"),
         (chain(2_000, "@ a"), "more than 100 levels"),
         (chain(60, "@ a JOIN @ b"), "more than 2000 uses of tables"),
         (unions, "more than 2000 uses of tables"),
         (
             format!("SELECT {}id FROM product", "- ".repeat(9_999)),
-            "at most 100 levels",
+            "100 of parentheses",
         ),
         (assignments, "100,000 assignments"),
         (
@@ -79,4 +96,37 @@ pub async fn limits_are_named(bed: &mut Testbed) {
     for _ in 0..2 {
         assert_eq!(number(&mut session, &list(25_000)).await, expected);
     }
+}
+
+/// The router has one thread for all sessions here.
+pub async fn planning_stalls_no_other_session_and_can_be_killed(bed: &mut Testbed) {
+    let router = TestRouter::start(&bed.servers[0], |config| config.threads = 1);
+    assert!(
+        router
+            .topology
+            .publish((*bed.router.topology.load()).clone())
+    );
+    let mut large = Conn::new(router.options("spread")).await.unwrap();
+    let (id, mut other) = (large.id(), router.connect().await);
+    number(&mut large, "SELECT COUNT(*) FROM product").await;
+    let list = ",1".repeat(1_000_000);
+    let planning = large.query_drop(format!("SELECT id FROM product WHERE id IN (1{list})"));
+    let killing = async {
+        eventually("the statement is being planned", async || {
+            has_planner_thread()
+        })
+        .await
+        .unwrap();
+        other.query_drop(format!("KILL QUERY {id}")).await.unwrap();
+    };
+    assert_eq!(code(tokio::join!(planning, killing).0), 1317);
+    eventually("the planner stops", async || !has_planner_thread())
+        .await
+        .unwrap();
+    number(&mut large, "SELECT COUNT(*) FROM product").await;
+}
+
+fn has_planner_thread() -> bool {
+    let mut threads = std::fs::read_dir("/proc/self/task").unwrap().flatten();
+    threads.any(|it| std::fs::read(it.path().join("comm")).is_ok_and(|it| it == b"planner\n"))
 }

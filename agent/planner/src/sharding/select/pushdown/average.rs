@@ -97,7 +97,7 @@ impl Pushdown<'_, '_> {
                     .parent(it)
                     .is_some_and(|it| tree.kind(it) != NodeKind::Over)
         };
-        let is_of_groups = self.shape.form == Form::Groups && !self.groups_afterwards();
+        let is_of_groups = self.shape.form == Form::Groups && !self.groups_afterwards;
         if !is_of_groups || self.is_shown(alias) || !tree.descendants(value).any(is_average) {
             return Some(());
         }

@@ -73,7 +73,10 @@ impl Pushdown<'_, '_> {
     /// The edits that name the shard's own tables, and inline each common table expression as a derived table.
     fn tables_in(&self, shard: usize) -> Splices {
         let Statement { tree, names, .. } = self.statement;
-        let mut splices = self.unqualified.clone();
+        let mut splices = Splices::default();
+        for part in &self.unit.parts {
+            splices.extend_within(self.unqualified, tree.span(*part));
+        }
         for table in &self.unit.tables {
             let name = qualified(&table.keyspace.shards[shard].schema, &table.name);
             splices.replace(path(self.statement, names.table(table.id).node), name);

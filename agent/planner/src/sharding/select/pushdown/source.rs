@@ -111,15 +111,9 @@ impl Pushdown<'_, '_> {
             .all
             .iter()
             .filter(|table| self.unit.tables.iter().all(|it| it.id != table.id));
-        let is_set = |it| {
-            matches!(
-                tree.kind(it),
-                NodeKind::Collate | NodeKind::SetOperation { .. }
-            )
-        };
         among_partials
+            || self.statement.index.peculiarities().mixes_collations
             || others.any(|it| it.columns(self.statement).iter().any(differs))
-            || tree.descendants(tree.root()).any(is_set)
     }
 
     /// How many possibly string-typed values from the shards an expression reads.

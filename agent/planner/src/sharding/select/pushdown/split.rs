@@ -19,7 +19,7 @@ impl Pushdown<'_, '_> {
         // If the shards would only send one table's rows, a plain union of shards does the same.
         let only_reads = self.unit.tables.len() == 1
             && self.shape.form == Form::Groups
-            && self.groups_afterwards();
+            && self.groups_afterwards;
         if !self.shape.can_be_split || only_reads {
             return None;
         }
@@ -73,7 +73,7 @@ impl Pushdown<'_, '_> {
 
     fn key(&self, node: NodeId) -> usize {
         let number = self.partial(node, self.text(node), self.column(node));
-        self.partials.borrow_mut()[number].is_key = !self.groups_afterwards();
+        self.partials.borrow_mut()[number].is_key = !self.groups_afterwards;
         number
     }
 
@@ -141,14 +141,6 @@ impl Pushdown<'_, '_> {
         is_exact.then(|| name_of(self.partial(node, text, stored.cloned())))
     }
 
-    /// Whether grouping is left to the answering server, since an aggregate like GROUP_CONCAT has no partial results.
-    pub fn groups_afterwards(&self) -> bool {
-        use Function::{GroupConcat, OtherAggregate};
-        let tree = self.statement.tree;
-        let mut own = own_nodes(tree, self.block).into_iter();
-        own.any(|it| matches!(tree.function(it), Some(GroupConcat | OtherAggregate)))
-    }
-
     /// The shards' result column to read for a column that is neither aggregated nor a GROUP BY key.
     fn single(&self, node: NodeId, text: Vec<u8>, source: &TableColumn) -> Option<Vec<u8>> {
         let tree = self.statement.tree;
@@ -157,7 +149,7 @@ impl Pushdown<'_, '_> {
         }
         // Require that the shards run the GROUP BY: only then does MySQL check that the column depends on its keys.
         let stored = source.stored(self.statement, self.all);
-        let stored = stored.filter(|_| !self.groups_afterwards());
+        let stored = stored.filter(|_| !self.groups_afterwards);
         let group = self.clause(NodeKind::GroupBy { rollup: false })?;
         let column = stored.filter(|_| self.all.iter().any(|it| it.id == source.table))?;
         let number = self.partial(node, text, Some(column.clone()));
@@ -195,7 +187,7 @@ impl Pushdown<'_, '_> {
     fn aggregate(&self, call: NodeId, function: Function, distinct: bool) -> Option<()> {
         let tree = self.statement.tree;
         let arguments = self.arguments(call);
-        if self.groups_afterwards() {
+        if self.groups_afterwards {
             let mut columns = tree
                 .descendants(call)
                 .filter(|it| tree.kind(*it) == NodeKind::Column);

@@ -21,7 +21,7 @@ impl Pushdown<'_, '_> {
         let limit = self.short_page.map(|it| it.0).or(self.shape.limit);
         self.first_rows(limit, |node, key| match self.instant_of_row(node) {
             Some((instant, _)) if self.sorts_in_temporary_table() => instant,
-            _ => self.without_aliases(key, &self.unqualified),
+            _ => self.without_aliases(key, self.unqualified),
         })
     }
 
@@ -35,7 +35,7 @@ impl Pushdown<'_, '_> {
 
     /// The hint from [`order_index_hint`]. `None` if a condition might use a better index, or the client gave hints.
     pub fn order_hint(&self) -> Option<Vec<u8>> {
-        let Statement { tree, names, .. } = self.statement;
+        let Statement { tree, index, .. } = self.statement;
         let has_hints = |it| matches!(tree.kind(it), NodeKind::Hints | NodeKind::IndexHints);
         let is_filter =
             |it: &Condition| it.place == ConditionPlace::Where && !self.is_constant(it.node);
@@ -44,10 +44,7 @@ impl Pushdown<'_, '_> {
             || self.shape.has_having
             || self.unit.tables.iter().any(|it| it.reduction.has_added())
             || self.block.conditions.iter().any(is_filter)
-            || names
-                .filters
-                .iter()
-                .any(|it| self.block.tables.contains(&it.table))
+            || (self.block.tables.iter()).any(|it| index.filters_of(*it).next().is_some())
             || tree.descendants(self.block.node).any(has_hints)
         {
             return None;

@@ -17,7 +17,7 @@ use crate::sharding::sql::clauses::{column_of, only_block};
 
 use crate::sharding::catalog::keys::Keys;
 use crate::sharding::refusal::Refusal;
-use crate::sharding::table::{RoutedTable, keys};
+use crate::sharding::table::{RoutedTable, keys, place_of};
 
 /// Longer strings are not used as keys.
 const KEY_LENGTH_MAX: usize = 1_024;
@@ -46,7 +46,11 @@ pub fn find<'a>(
     let Statement {
         tree, names, sql, ..
     } = statement;
-    let mut pairs = [links(statement), links_without_nulls(statement, all)].concat();
+    let mut pairs = [
+        links(statement),
+        links_without_nulls(statement, all, &names.blocks),
+    ]
+    .concat();
     for block in &names.blocks {
         for condition in block
             .conditions
@@ -90,7 +94,7 @@ fn end<'a>(
     keys: &[&Keys],
     name: ColumnName,
 ) -> Option<End<'a>> {
-    let table = all.iter().position(|it| it.id == name.table)?;
+    let table = place_of(all, name.table)?;
     let column = all[table].column(statement, &name.name.name_of(statement.sql))?;
     let is_unique = keys[table]
         .unique

@@ -266,8 +266,8 @@ fn order_of<'a>(
 fn keeps_all_rows(statement: &Statement<'_>, table: &RoutedTable<'_>, block: &Block) -> bool {
     let Statement { tree, names, .. } = statement;
     let is_own = |node: NodeId| {
-        let mut filters = names.filters.iter();
-        filters.any(|it| it.condition == node && it.table == table.id && it.is_repeatable)
+        let mut filters = statement.index.filters_of(table.id);
+        filters.any(|it| it.condition == node && it.is_repeatable)
             || table.reduction.subqueries.contains(&node)
     };
     tree.is_distinct(block.node) == Some(false)

@@ -1,6 +1,8 @@
 //! Conditions that a shard can evaluate with its own tables: the client's subqueries on the sharding key, and
 //! semi-joins that the planner adds.
 
+use std::collections::BTreeSet;
+
 use vt_sql::{
     splice::{Splices, qualified},
     syntax::{
@@ -13,14 +15,14 @@ use super::edges::{Edge, End};
 use super::keys::column_name;
 use crate::sharding::context::Statement;
 use crate::sharding::select::scan::Scan;
-use crate::sharding::table::{RoutedTable, path, unqualify};
+use crate::sharding::table::{RoutedTable, path, place_of, unqualify};
 
 /// Moves WHERE conditions with shard-local subqueries into the shards' queries. Returns the subqueries' tables.
 pub fn absorb(
     statement: &Statement<'_>,
     all: &mut [RoutedTable<'_>],
     edges: &[Edge<'_>],
-    pushed: &[TableId],
+    pushed: &BTreeSet<TableId>,
 ) -> Vec<usize> {
     let Statement {
         tree, names, sql, ..
@@ -79,7 +81,7 @@ fn tables_of(
         tree, names, sql, ..
     } = statement;
     let is_inside = |node: NodeId| tree.span(condition).contains(tree.span(node));
-    let index = |id: TableId| all.iter().position(|it| it.id == id);
+    let index = |id: TableId| place_of(all, id);
     let inner = names
         .tables
         .iter()

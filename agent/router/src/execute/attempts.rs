@@ -1,0 +1,137 @@
+//! Runs a sharded statement, and again if it has lost a race with another session or its primary. To the client that is
+//! as if the statement had arrived a little later.
+
+use vt_planner::sharding::Refusal;
+use vt_sql::{Kind, Traits};
+use vt_wire::error_code::{LOCK_DEADLOCK, QUERY_INTERRUPTED};
+
+use super::routines::RoutinePlanner;
+use super::{DUPLICATE_ENTRY, Executor, Reply};
+use crate::analysis::Analysis;
+use crate::backend::Failure;
+use crate::backend::settle::has_unread_insert_id;
+use crate::catalog::StatementCatalog;
+use crate::error::{RouterError, TRANSACTION_LOST};
+
+/// The most attempts after the first. The last one takes locks with which no other session can get in between.
+const REPEATS_MAX: u8 = 2;
+
+/// Whether the statement was undone because it may have missed rows.
+pub(super) fn has_raced(failure: &Failure) -> bool {
+    matches!(
+        failure,
+        Failure::Answer(RouterError::OverShards(
+            Refusal::RowsMoved(_) | Refusal::CopiesDiffer
+        ))
+    )
+}
+
+/// The attempts at one statement.
+pub struct Attempts<'e, 'a> {
+    pub executor: &'e mut Executor<'a>,
+}
+
+impl Attempts<'_, '_> {
+    /// Plans and runs a sharded statement. `is_binary`: it is prepared. The response starts at `sequence`.
+    pub async fn run(
+        &mut self,
+        mut catalog: StatementCatalog,
+        (sql, analysis): (&[u8], &Analysis),
+        is_binary: bool,
+        sequence: u8,
+    ) -> Result<Reply, Failure> {
+        if has_unread_insert_id(self.executor.state)
+            && !analysis.traits.intersects(Traits::ASKS_BACK)
+        {
+            Box::pin(
+                RoutinePlanner {
+                    executor: self.executor,
+                }
+                .read_insert_id(),
+            )
+            .await?;
+        }
+        self.executor.context.names = catalog.names();
+        self.executor.context.only_reads = analysis.is_read_only;
+        let mut may_lose_primary = analysis.is_read_only;
+        // These cannot be retried: a file can be read only once, and a variable would be assigned twice.
+        let runs_once = matches!(analysis.first.kind, Kind::LoadData { .. })
+            || analysis.traits.contains(Traits::ASSIGNS_USER_VARIABLE);
+        let mut repeats = if runs_once { 0 } else { REPEATS_MAX };
+        let is_alone =
+            self.executor.state.is_autocommit() && !self.executor.state.is_in_transaction();
+        loop {
+            self.begin_attempt(repeats, analysis);
+            let reply = self
+                .executor
+                .plan_and_run(&mut catalog, (sql, analysis), is_binary, sequence)
+                .await;
+            let is_upsert = std::mem::take(&mut self.executor.context.may_be_overtaken);
+            let keeps_transaction = std::mem::take(&mut self.executor.context.keeps_transaction);
+            // An attempt that could not hold back its rows has given up its other chances.
+            repeats = repeats.min(std::mem::take(&mut self.executor.context.repeats));
+            self.executor.context.new_ids = None;
+            if let Some(mut watches) = self.executor.context.watches.take() {
+                watches.end(self.executor.worker);
+            }
+            // The client need not wait for the end of a snapshot, but must for that of its locks.
+            if matches!(reply, Ok(Reply::EndOfRows(..))) && analysis.is_read_only {
+                return reply;
+            }
+            // End any transaction that the router began for a query; it has nothing to commit. A write ends its own.
+            let was_implicit =
+                !(keeps_transaction && repeats > 0) && self.executor.close_snapshot().await;
+            let error = match &reply {
+                Err(Failure::Answer(error)) => error,
+                Err(Failure::AnswerAfterPart(error, next)) if *next == sequence => error,
+                _ => return reply,
+            };
+            if repeats > 0
+                && (reply.as_ref().is_err_and(has_raced)
+                    || is_upsert && error.code() == DUPLICATE_ENTRY
+                    || is_alone && self.end_deadlock(error).await)
+            {
+                repeats -= 1;
+            } else if !(was_implicit
+                && error.code() == TRANSACTION_LOST
+                && std::mem::take(&mut may_lose_primary))
+            {
+                return reply;
+            }
+            // The statement's timer ended with the transaction, so the retry needs a new one.
+            self.executor.context.limits = None;
+        }
+    }
+
+    fn begin_attempt(&mut self, repeats: u8, analysis: &Analysis) {
+        self.executor.context.repeats = repeats;
+        if !analysis.is_read_only
+            && self
+                .executor
+                .transaction
+                .is_below_repeatable_read(self.executor.state)
+        {
+            self.executor
+                .context
+                .watches
+                .get_or_insert_default()
+                .holds_counters = repeats == 0;
+        }
+    }
+
+    /// Whether the statement lost a deadlock, and is rolled back. Its steps take their locks in another order than one
+    /// server would, and lock more gaps.
+    async fn end_deadlock(&mut self, error: &RouterError) -> bool {
+        let process = &self.executor.state.process;
+        let is_victim = error.code() == QUERY_INTERRUPTED && process.report_deadlock();
+        if is_victim && process.take_reported_deadlock() {
+            Box::pin(
+                self.executor
+                    .transaction
+                    .roll_back_victim(self.executor.worker, self.executor.state),
+            )
+            .await;
+        }
+        is_victim || error.code() == LOCK_DEADLOCK
+    }
+}
