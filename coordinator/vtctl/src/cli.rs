@@ -66,6 +66,7 @@ mod tests {
         "schema apply --keyspace commerce --sql SELECT",
         "vschema show commerce",
         "vschema check-lookups commerce --repair",
+        "vschema check-references commerce --table rate --repair-from -40",
         "events --subject replica-set/main --follow",
         "why main --epoch 7 -o json",
         "lost list main",

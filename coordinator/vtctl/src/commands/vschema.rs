@@ -21,7 +21,9 @@ use crate::{
 };
 
 pub mod advice;
+mod layout;
 mod lookups;
+mod references;
 mod rules;
 pub mod tables;
 
@@ -45,6 +47,10 @@ pub enum Command {
     ///
     /// Applications can go on writing meanwhile. Exits with code 1 if a row is hidden afterwards, or could not be checked.
     CheckLookups(lookups::Arguments),
+    /// Compare the copies of reference tables, and repair them
+    ///
+    /// Applications can go on writing meanwhile. Exits with code 1 if copies differ afterwards.
+    CheckReferences(references::Arguments),
     /// Define how the tables of a keyspace are sharded
     ///
     /// Definitions that the file does not mention are kept.
@@ -79,6 +85,7 @@ pub async fn run(command: Command, global: &Global) -> anyhow::Result<()> {
         Command::Suggest(arguments) => advice::suggest(arguments, global).await,
         Command::Check(arguments) => advice::check(arguments, global).await,
         Command::CheckLookups(arguments) => lookups::run(arguments, global).await,
+        Command::CheckReferences(arguments) => references::run(arguments, global).await,
         Command::Apply {
             keyspace,
             file,

@@ -1,22 +1,17 @@
 //! `vtctl vschema check-lookups`: finds the lookup vindexes of a keyspace and their tables, and reports on each.
 
 use anyhow::Context as _;
-use vt_planner::sharding::{CheckedTable, Column, LookupCheck};
-use vt_vschema::{CompiledKeyspace, Keyspace};
+use vt_planner::sharding::{CheckedTable, LookupCheck};
 
 use self::{report::Report, scan::Scan};
-use vt_sql::splice::quoted_name;
 
-use super::tables::TableReader;
+use super::{layout::Layout, tables::TableReader};
 use crate::{
-    client::Client,
     failure::{Failure, Kind},
     global::Global,
     keyspace_argument::KeyspaceArgument,
-    local::login::Login,
     login::{self, LoginArguments},
     output,
-    views::keyspace::Vschema,
 };
 
 mod report;
@@ -40,84 +35,6 @@ pub struct Arguments {
     router: Option<String>,
     #[command(flatten)]
     login: LoginArguments,
-}
-
-/// A keyspace's vschema and shard ranges, which together determine the shard of each row.
-#[derive(PartialEq)]
-struct Layout {
-    keyspace: String,
-    vschema: Vschema,
-    ranges: Vec<String>,
-}
-
-impl Layout {
-    async fn read(
-        client: &mut Client,
-        reader: &mut TableReader,
-        keyspace: &str,
-    ) -> anyhow::Result<Self> {
-        let (shards, prefix) = (
-            reader.texts("SHOW VITESS_SHARDS").await?,
-            format!("{keyspace}/"),
-        );
-        let ranges = shards.iter().filter_map(|[it]| it.strip_prefix(&prefix));
-        Ok(Self {
-            keyspace: keyspace.to_owned(),
-            ranges: ranges.map(str::to_owned).collect(),
-            vschema: super::fetch(client, keyspace.to_owned()).await?,
-        })
-    }
-
-    fn compile(&self) -> anyhow::Result<CompiledKeyspace> {
-        let compiled = Keyspace::parse(&serde_json::to_string(&self.vschema)?)
-            .and_then(|it| it.document.compile());
-        compiled.ok().with_context(|| {
-            format!(
-                "cannot read the vschema of {}; use the vtctl of the cluster's release",
-                self.keyspace
-            )
-        })
-    }
-
-    async fn table(&self, login: &Login, table: &str) -> anyhow::Result<CheckedTable> {
-        let mut reader = TableReader::open(login, &self.keyspace).await?;
-        let columns = reader
-            .rows(&format!("SHOW FULL COLUMNS FROM {}", quoted_name(table)))
-            .await?;
-        // SHOW INDEX lists the primary key first, so it is preferred as the key that identifies rows.
-        let parts = reader
-            .texts::<10>(&format!("SHOW INDEX FROM {}", quoted_name(table)))
-            .await?;
-        let identifies = |[_, non_unique, _, _, column, .., nullable]: &[String; 10]| {
-            non_unique == "0" && !column.is_empty() && nullable.is_empty()
-        };
-        let key = parts
-            .chunk_by(|one, other| one[2] == other[2])
-            .find(|it| it.iter().all(identifies));
-        let key = key.ok_or_else(|| {
-            Failure::new(
-                Kind::Refused,
-                format!("table {table} has no primary key, so it cannot be read in pages"),
-            )
-            .next("add one, or choose another lookup with --vindex")
-        })?;
-        let is_sharded = self.ranges.len() > 1
-            && self
-                .compile()?
-                .table(table.as_bytes())
-                .is_some_and(|it| it.primary().is_some());
-        Ok(CheckedTable {
-            keyspace: self.keyspace.clone(),
-            name: table.to_owned(),
-            columns: columns.into_iter().filter_map(Column::of_shown).collect(),
-            key: key.iter().map(|it| it[4].clone()).collect(),
-            ranges: if is_sharded {
-                self.ranges.clone()
-            } else {
-                Vec::new()
-            },
-        })
-    }
 }
 
 pub async fn run(arguments: Arguments, global: &Global) -> anyhow::Result<()> {
@@ -146,8 +63,8 @@ pub async fn run(arguments: Arguments, global: &Global) -> anyhow::Result<()> {
                 )
                 .await?;
                 let tables = [
-                    layout.table(&login, &owner).await?,
-                    home.table(&login, lookup.table_name()).await?,
+                    with_key(layout.table(&login, &owner).await?)?,
+                    with_key(home.table(&login, lookup.table_name()).await?)?,
                 ];
                 let scan = Scan {
                     check: LookupCheck::new(&entry.vindexes[0], vindex, tables)?,
@@ -177,4 +94,16 @@ pub async fn run(arguments: Arguments, global: &Global) -> anyhow::Result<()> {
     }
     output::print(global.output, &reports, |it| report::text(it))?;
     Ok(report::verdict(&reports, arguments.repair)?)
+}
+
+fn with_key(table: CheckedTable) -> Result<CheckedTable, Failure> {
+    if !table.key.is_empty() {
+        return Ok(table);
+    }
+    let message = format!(
+        "table {} has no primary key, so it cannot be read in pages",
+        table.name
+    );
+    Err(Failure::new(Kind::Refused, message)
+        .next("add one, or choose another lookup with --vindex"))
 }

@@ -31,6 +31,13 @@ fn text(field: Option<&Option<Vec<u8>>>) -> String {
     String::from_utf8_lossy(field.and_then(Option::as_deref).unwrap_or_default()).into_owned()
 }
 
+/// Whether another attempt may succeed: after a duplicate from a concurrent writer (1062), a lock conflict (1205, 1213,
+/// 3572), or a change of primary (9001, 9002).
+pub fn is_passing(error: &anyhow::Error) -> bool {
+    const CODES: [u16; 6] = [1062, 1205, 1213, 3572, 9001, 9002];
+    matches!(error.downcast_ref(), Some(mysql_async::Error::Server(it)) if CODES.contains(&it.code))
+}
+
 pub async fn read(login: &Login, keyspace: &str) -> anyhow::Result<Schema> {
     let mut reader = TableReader::open(login, keyspace).await?;
     let mut schema = Schema {

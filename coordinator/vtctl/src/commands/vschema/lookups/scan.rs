@@ -4,6 +4,7 @@ use std::time::{Duration, Instant};
 
 use vt_planner::sharding::{CheckedRow, Fault, LookupCheck, Refusal, Side};
 
+use super::super::tables::is_passing;
 use super::{Layout, TableReader, report::Report};
 use crate::{
     client::Client,
@@ -17,9 +18,6 @@ const SESSION: [&str; 2] = [
      sql_mode = 'STRICT_ALL_TABLES,ALLOW_INVALID_DATES'",
     "SET vitrail_no_scatter = 0",
 ];
-/// The errors to retry: a duplicate from a concurrent writer (1062), a lock conflict (1205, 1213, 3572), or a change of
-/// primary (9001, 9002).
-const PASSING_ERRORS: [u16; 6] = [1062, 1205, 1213, 3572, 9001, 9002];
 /// The total time for retrying the locked rows of one page.
 const PATIENCE: Duration = Duration::from_secs(10);
 const PAUSE: Duration = Duration::from_millis(50);
@@ -34,8 +32,7 @@ pub(super) struct Scan<'a> {
 }
 
 fn may_pass(error: &anyhow::Error) -> bool {
-    error.downcast_ref() == Some(&Refusal::Overtaken)
-        || matches!(error.downcast_ref(), Some(mysql_async::Error::Server(it)) if PASSING_ERRORS.contains(&it.code))
+    error.downcast_ref() == Some(&Refusal::Overtaken) || is_passing(error)
 }
 
 impl Scan<'_> {
@@ -69,7 +66,7 @@ impl Scan<'_> {
                 self.report.rows = count;
             }
         }
-        self.check_layout().await?;
+        self.layout.check(self.client, self.reader).await?;
         Ok(self.report)
     }
 
@@ -187,26 +184,12 @@ impl Scan<'_> {
         }
         let faults = self.check.faults(side, suspects, &owners, &entries);
         if self.repairs && !faults.is_empty() {
-            self.check_layout().await?;
+            self.layout.check(self.client, self.reader).await?;
             for sql in self.check.repairs(&faults)? {
                 self.reader.rows(&sql).await?;
             }
         }
         self.reader.rows("COMMIT").await?;
         Ok(faults)
-    }
-
-    /// Fails if the shards or the vschema have changed, which would make the computed keyspace ids wrong. No workflow
-    /// can switch while the tables are locked.
-    async fn check_layout(&mut self) -> anyhow::Result<()> {
-        let keyspace = &self.layout.keyspace;
-        if Layout::read(self.client, self.reader, keyspace).await? == *self.layout {
-            return Ok(());
-        }
-        let failure = Failure::new(
-            Kind::Failed,
-            format!("the shards or the vschema of {keyspace} have changed meanwhile"),
-        );
-        Err(failure.next("run this command again").into())
     }
 }
