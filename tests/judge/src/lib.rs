@@ -5,6 +5,7 @@
 pub mod cases;
 pub mod command;
 pub mod generate;
+pub mod interleave;
 pub mod nondeterminism;
 pub mod one_server;
 pub mod report;
@@ -14,4 +15,5 @@ pub mod schema;
 pub mod server;
 pub mod shrink;
 pub mod statement_result;
+pub mod workloads;
 pub mod world;

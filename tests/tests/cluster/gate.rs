@@ -10,8 +10,8 @@ use vt_tests::cluster::{
 };
 
 use super::{
-    backups, create_keyspace, demo, failover, one_database, overload, policy, router_tls,
-    sharded_changes, sharded_keys, sharding, succeeds, users,
+    backups, create_keyspace, demo, failover, isolation, one_database, overload, policy,
+    references, router_tls, sharded_changes, sharded_keys, sharding, succeeds, users, workloads,
 };
 
 /// The timeout of `tests/movement/run`. It is long, because the first run downloads Python packages.
@@ -98,10 +98,13 @@ mod two_sets {
         a_switch_that_loses_changes_is_reported => async |it| movement(it, &["180"]).await,
         a_tenant_cannot_reach_the_data_of_another => async |it| movement(it, &["200", "201", "202", "203", "206", "208"]).await,
         commits_on_two_replica_sets_are_atomic => async |it| movement(it, &["70"]).await,
+        copies_of_reference_tables_are_compared_and_repaired => references::are_compared_and_repaired,
         every_column_type_survives_an_online_alter_and_a_sharding => async |it| movement(it, &["17"]).await,
         every_kind_of_table_moves_there_and_back => async |it| movement(it, &["80"]).await,
         foreign_keys_are_added_and_dropped_online => async |it| movement(it, &["225"]).await,
+        interleaved_sessions_get_what_one_server_gives => isolation::interleavings,
         keys_hold_over_two_replica_sets => sharded_keys::keys_hold,
+        many_writers_keep_keys_and_isolation => workloads::keep_their_promises,
         generated_ddl_keeps_every_row_findable => sharded_changes::generated_changes,
         generated_statements_answer_as_on_one_server => sharding::generated_statements,
     }

@@ -137,6 +137,10 @@ pub async fn create(
     let sets = sets.iter().flat_map(|set| ["--replica-set", set]);
     let create: Vec<&str> = create.into_iter().chain(sets).collect();
     cluster.vtctl(&create).await?;
+    apply(cluster, name, vschema).await
+}
+
+pub async fn apply(cluster: &LocalCluster, name: &str, vschema: &str) -> anyhow::Result<()> {
     let file = cluster.dir().join("vschema.json");
     std::fs::write(&file, vschema)?;
     let file = file.to_str().context("a path of ASCII")?;
