@@ -34,6 +34,7 @@ use self::moves::Moves;
 pub use self::named_locks::concerns_lock;
 use self::participants::Participant;
 use self::pending::Effect;
+pub use self::start::Restart;
 use self::start::Start;
 use super::backend::sink::Sink;
 use super::backend::{Failure, Request, Target, Worker, settle, single};

@@ -22,7 +22,7 @@ use vt_planner::sharding::passes_of_writes;
 
 use self::schedule::{Kind, Schedule};
 use self::stage::Stage;
-use self::tables::{OFFICE, Order};
+use self::tables::{OFFICE, Variant};
 pub use self::tables::{OFFICE_VSCHEMA, vschema};
 use self::verdict::{Likeness, REFUSED, Verdict};
 use crate::statement_result::run;
@@ -114,8 +114,8 @@ pub async fn compare(wish: Wish) -> Result<Report> {
 struct Judge {
     names: Keyspaces,
     routed: Stage,
-    /// With ascending and with descending indexes.
-    plain: [Stage; 2],
+    /// One for each [`Variant`].
+    plain: [Stage; 3],
     report: Arc<Mutex<Report>>,
 }
 
@@ -134,7 +134,7 @@ impl Trial {
 
 impl Judge {
     async fn new(wish: &Wish, names: &Keyspaces, report: Arc<Mutex<Report>>) -> Result<Self> {
-        let plain = async |order, suffix: &str| {
+        let plain = async |variant, suffix: &str| {
             let names = Keyspaces {
                 sharded: names.sharded.clone() + suffix,
                 office: names.office.clone() + suffix,
@@ -144,14 +144,14 @@ impl Judge {
             for name in [&names.sharded, &names.office] {
                 conn.query_drop(format!("CREATE DATABASE {name}")).await?;
             }
-            Stage::build(&names, (&names.primaries, &names.primaries), order).await
+            Stage::build(&names, (&names.primaries, &names.primaries), variant).await
         };
         Ok(Judge {
-            routed: Stage::build(names, (&wish.routers, &names.primaries), Order::Ascending)
-                .await?,
+            routed: Stage::build(names, (&wish.routers, &names.primaries), Variant::Usual).await?,
             plain: [
-                plain(Order::Ascending, "").await?,
-                plain(Order::Descending, "_descending").await?,
+                plain(Variant::Usual, "").await?,
+                plain(Variant::Descending, "_descending").await?,
+                plain(Variant::WideKeys, "_wide").await?,
             ],
             names: names.clone(),
             report,
@@ -203,12 +203,24 @@ impl Judge {
     }
 
     async fn trial(&mut self, schedule: &Schedule) -> Result<Trial> {
-        let routed = play::in_order(&mut self.routed, schedule).await?;
-        Ok(Trial {
-            damage: self.routed.damage(schedule.tables, &routed.rows).await?,
-            verdict: verdict::judge(&mut self.plain, schedule, &routed).await?,
-            routed,
-        })
+        let (mut skipped, mut damage) = (BTreeSet::new(), Vec::new());
+        loop {
+            let routed = play::in_order(&mut self.routed, schedule, &skipped).await?;
+            damage.extend(self.routed.damage(schedule.tables, &routed.rows).await?);
+            // A write that has waited may have read uncommitted rows before or after that. It is played again without it.
+            let mut steps = schedule.steps.iter().zip(&routed.events);
+            match steps.position(|(step, event)| schedule.reads_dirty(step) && event.has_waited()) {
+                Some(step) => skipped.insert(step),
+                None => {
+                    let verdict = verdict::judge(&mut self.plain, schedule, &routed).await?;
+                    return Ok(Trial {
+                        routed,
+                        damage,
+                        verdict,
+                    });
+                }
+            };
+        }
     }
 
     async fn shrink(&mut self, schedule: Schedule, trial: Trial) -> Result<(Schedule, Trial)> {

@@ -12,6 +12,7 @@ mod insert_in_shards;
 mod insert_select;
 mod keys_of_change;
 mod keys_of_insert;
+mod lock_first;
 mod lookup_writes;
 mod move_rows;
 pub mod pass;
@@ -85,6 +86,7 @@ pub const PASSES: &[Pass] = &[
     pass("vindex_values", Values(insert::vindex_values)).with(&[Once, NotAfter("unique_keys")]),
     pass("insert_rows", Values(insert::by_rows)),
 
+    pass("lock_first", Change(lock_first::run)).with(&[Outermost, Optional]),
     pass("follow_ids", Change(sequence::follow_update)),
     pass("change_keys", Change(keys_of_change::run)).with(&[Once]),
     pass("reference_rows", Change(reference_tables::by_key)).with(&[Once]),

@@ -12,6 +12,7 @@ use crate::backend::Failure;
 use crate::backend::settle::has_unread_insert_id;
 use crate::catalog::StatementCatalog;
 use crate::error::{RouterError, TRANSACTION_LOST};
+use crate::transaction::Restart;
 
 /// The most attempts after the first. The last one takes locks with which no other session can get in between.
 const REPEATS_MAX: u8 = 2;
@@ -58,8 +59,7 @@ impl Attempts<'_, '_> {
         let runs_once = matches!(analysis.first.kind, Kind::LoadData { .. })
             || analysis.traits.contains(Traits::ASSIGNS_USER_VARIABLE);
         let mut repeats = if runs_once { 0 } else { REPEATS_MAX };
-        let is_alone =
-            self.executor.state.is_autocommit() && !self.executor.state.is_in_transaction();
+        let restart = self.executor.transaction.restart(self.executor.state);
         loop {
             self.begin_attempt(repeats, analysis);
             let reply = self
@@ -89,7 +89,7 @@ impl Attempts<'_, '_> {
             if repeats > 0
                 && (reply.as_ref().is_err_and(has_raced)
                     || is_upsert && error.code() == DUPLICATE_ENTRY
-                    || is_alone && self.end_deadlock(error).await)
+                    || self.recovers_from_deadlock(error, restart.as_ref()).await?)
             {
                 repeats -= 1;
             } else if !(was_implicit
@@ -119,19 +119,30 @@ impl Attempts<'_, '_> {
         }
     }
 
-    /// Whether the statement lost a deadlock, and is rolled back. Its steps take their locks in another order than one
-    /// server would, and lock more gaps.
-    async fn end_deadlock(&mut self, error: &RouterError) -> bool {
-        let process = &self.executor.state.process;
-        let is_victim = error.code() == QUERY_INTERRUPTED && process.report_deadlock();
-        if is_victim && process.take_reported_deadlock() {
-            Box::pin(
-                self.executor
-                    .transaction
-                    .roll_back_victim(self.executor.worker, self.executor.state),
-            )
-            .await;
+    /// Whether the statement lost a deadlock, and can run again because it was the first of its transaction. Its steps take
+    /// their locks in another order than one server would, and lock more gaps.
+    async fn recovers_from_deadlock(
+        &mut self,
+        error: &RouterError,
+        restart: Option<&Restart>,
+    ) -> Result<bool, Failure> {
+        let Executor {
+            worker,
+            state,
+            transaction,
+            ..
+        } = self.executor;
+        let Some(restart) = restart else {
+            return Ok(false);
+        };
+        let is_victim = error.code() == QUERY_INTERRUPTED && state.process.report_deadlock();
+        if is_victim && state.process.take_reported_deadlock() {
+            Box::pin(transaction.roll_back_victim(worker, state)).await;
         }
-        is_victim || error.code() == LOCK_DEADLOCK
+        let has_lost = is_victim || error.code() == LOCK_DEADLOCK;
+        if has_lost {
+            Box::pin(transaction.begin_again(worker, state, restart)).await?;
+        }
+        Ok(has_lost)
     }
 }

@@ -103,6 +103,12 @@ impl Start {
     }
 }
 
+/// The statements that begin an empty transaction once more, and their server.
+pub struct Restart {
+    statements: Vec<Vec<u8>>,
+    target: Option<Target>,
+}
+
 impl Transaction {
     /// The statements that bring a transaction that has used no keyspace to where it is.
     fn beginning_again(&self, own: &State) -> Vec<Vec<u8>> {
@@ -147,6 +153,34 @@ impl Transaction {
     /// Whether nothing but savepoints had followed BEGIN when `State::answered` had this value.
     fn has_only_begun(&self, answered: u64) -> bool {
         self.start.begun_at == Some(answered) && self.others.is_empty()
+    }
+
+    /// How to bring the session back to where it is now, after a rollback. `None` if a rollback would lose anything.
+    pub fn restart(&self, own: &State) -> Option<Restart> {
+        let statements = if self.has_open_part(own) {
+            let is_empty = self.has_only_begun(own.answered)
+                && !(self.start.has_snapshot || self.start.has_savepoints);
+            is_empty.then(|| self.beginning(own))?
+        } else {
+            (!self.characteristics.is_chosen()).then(Vec::new)?
+        };
+        let target = own.lease_target().filter(|_| !statements.is_empty());
+        Some(Restart { statements, target })
+    }
+
+    /// Call when the transaction has lost a deadlock.
+    pub async fn begin_again(
+        &mut self,
+        worker: &Worker,
+        own: &mut State,
+        restart: &Restart,
+    ) -> Result<(), Failure> {
+        self.roll_back_others(worker, None).await;
+        for sql in &restart.statements {
+            internal::run_at(worker, own, sql, restart.target.clone()).await?;
+            self.start.begun_at = Some(own.answered);
+        }
+        Ok(())
     }
 
     /// Whether queries may read a snapshot that an earlier statement of the client has started.

@@ -29,7 +29,7 @@ enum Act {
 }
 
 use Act::{Again, Begin, End, RollBackToSavepoint, Run, Savepoint};
-use Role::{Add, Any, Change, Depend, Hold, Look, Move, Sweep};
+use Role::{Add, Any, Change, Depend, Hold, Look, Move, Sweep, Uproot};
 
 /// Each act with its session.
 #[rustfmt::skip]
@@ -40,6 +40,7 @@ const PLOTS: &[&[(usize, Act)]] = &[
     &[(0, Begin), (0, Run(Hold)), (1, Run(Sweep)), (2, Run(Change)), (2, End), (0, End)],
     &[(0, Begin), (0, Run(Hold)), (1, Run(Sweep)), (0, Run(Add)), (0, End)],
     &[(0, Begin), (0, Run(Hold)), (1, Run(Depend)), (2, Run(Change)), (2, End), (0, End)],
+    &[(0, Begin), (0, Run(Hold)), (1, Run(Uproot)), (2, Run(Move)), (2, End), (0, End)],
     // A write depends on rows that are changed after its snapshot, or are not committed yet.
     &[(0, Begin), (0, Run(Look)), (1, Run(Change)), (1, End), (0, Run(Depend))],
     &[(0, Begin), (0, Run(Change)), (1, Run(Depend)), (0, Run(Change)), (0, End)],
@@ -58,17 +59,17 @@ pub fn schedule(seed: u64, has_two_sets: bool) -> Schedule {
     let acts = acts(&mut dice);
     let has = |role| acts.iter().any(|it| it.1 == Run(role));
     let is_child = |it: &Table| it.parent.is_some();
+    let moves_alone = |it: &Table| it.place == Place::ShardedBy("k") && is_child(it);
     let subject = match dice.below(10) {
+        _ if has(Uproot) => subject(&mut dice, moves_alone),
         0..4 if has(Move) => subject(&mut dice, |it| it.place == Place::ShardedBy("k")),
-        4..6 if has(Move) => subject(&mut dice, |it| {
-            it.place == Place::ShardedBy("k") && is_child(it)
-        }),
+        4..6 if has(Move) => subject(&mut dice, moves_alone),
         0..4 if has(Depend) => subject(&mut dice, is_child),
         0..4 if has(Sweep) => subject(&mut dice, |it| it.place == Place::Reference),
         _ => subject(&mut dice, |_| true),
     };
     // Without gap locks, the most can happen behind a statement that waits.
-    let levels = if has(Hold) && has(Sweep) && dice.chance(50) {
+    let levels = if has(Hold) && (has(Sweep) || has(Uproot)) && dice.chance(50) {
         &LEVELS[..4]
     } else {
         &LEVELS

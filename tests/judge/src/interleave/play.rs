@@ -1,5 +1,6 @@
 //! Plays a schedule step by step. The next statement is sent when all earlier ones have ended or wait for a lock.
 
+use std::collections::BTreeSet;
 use std::fmt::Write as _;
 use std::time::{Duration, Instant};
 
@@ -162,11 +163,16 @@ impl<'a> Play<'a> {
 }
 
 /// Plays the steps in their order, as far as their sessions do not wait.
-pub async fn in_order(stage: &mut Stage, schedule: &Schedule) -> Result<History> {
+pub async fn in_order(
+    stage: &mut Stage,
+    schedule: &Schedule,
+    skipped: &BTreeSet<usize>,
+) -> Result<History> {
     let mut play = Play::begin(stage, schedule).await?;
     while let Some(&next) = play.sendable().await?.first() {
         let step = &schedule.steps[next];
-        let is_undefined = play.has_waiters() && schedule.reads_dirty(step);
+        let is_undefined =
+            skipped.contains(&next) || play.has_waiters() && schedule.reads_dirty(step);
         play.send(next, (!is_undefined).then_some(&step.sql))
             .await?;
     }

@@ -8,7 +8,7 @@ use mysql_async::prelude::Queryable;
 use mysql_async::{Conn, Opts, OptsBuilder, Row};
 
 use super::Keyspaces;
-use super::tables::{self, OFFICE, Order, Place, ROWS, Table};
+use super::tables::{self, OFFICE, Place, ROWS, Table, Variant};
 use crate::statement_result::{Cells, run};
 
 const SESSIONS: usize = 3;
@@ -37,7 +37,7 @@ impl Stage {
     pub async fn build(
         names: &Keyspaces,
         (clients, servers): (&[Opts], &[Opts]),
-        order: Order,
+        variant: Variant,
     ) -> Result<Self> {
         let connect = async |number: usize| {
             let options = OptsBuilder::from_opts(clients[number % clients.len()].clone());
@@ -52,7 +52,7 @@ impl Stage {
             office: names.office.clone(),
         };
         for table in tables::all() {
-            for sql in creation(table, names, order, clients != servers) {
+            for sql in creation(table, names, variant, clients != servers) {
                 stage.onlooker.query_drop(&sql).await.context(sql)?;
             }
         }
@@ -163,7 +163,7 @@ async fn sorted(conn: &mut Conn, sql: String) -> Result<Vec<Cells>> {
 }
 
 /// The statements that create a table with its first rows.
-fn creation(table: &Table, names: &Keyspaces, order: Order, is_sharded: bool) -> Vec<String> {
+fn creation(table: &Table, names: &Keyspaces, variant: Variant, is_sharded: bool) -> Vec<String> {
     let keyspace = match table.place {
         Place::Unsharded => &names.office,
         Place::Sourced if is_sharded => &names.office,
@@ -172,7 +172,7 @@ fn creation(table: &Table, names: &Keyspaces, order: Order, is_sharded: bool) ->
     let path = table.name;
     let mut all = vec![
         format!("USE {keyspace}"),
-        format!("CREATE TABLE {path} {}", table.definition(order)),
+        format!("CREATE TABLE {path} {}", table.definition(variant)),
     ];
     if let (Place::WithLookup(kind), true) = (table.place, is_sharded) {
         all.push(format!(

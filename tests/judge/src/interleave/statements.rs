@@ -21,6 +21,8 @@ pub enum Role {
     Add,
     /// Gives a row of the subject another sharding key.
     Move,
+    /// Deletes the parent of the rows that the others are about.
+    Uproot,
     /// Writes to another table, by what it reads in the subject.
     Depend,
 }
@@ -72,6 +74,7 @@ impl Writer {
                 return (parent.unwrap_or_else(|| self.besides(subject)), subject);
             }
             Role::Hold if self.dice.chance(20) => return (self.besides(subject), subject),
+            Role::Uproot => parent.unwrap_or(subject),
             Role::Sweep if self.dice.chance(45) => parent.unwrap_or(subject),
             _ => subject,
         };
@@ -90,6 +93,7 @@ impl Writer {
             Role::Change => *self.dice.pick(&[30, 30, 30, 58, 76, 76]),
             Role::Add => return self.addition(session),
             Role::Move => 30,
+            Role::Uproot => 58,
             Role::Depend => self.dice.between(30, 99),
         };
         let (kind, sql) = match form {
@@ -144,7 +148,7 @@ impl Writer {
     fn reads_other(&mut self, percent: usize) -> bool {
         self.dice.chance(match self.role {
             Role::Depend => 65,
-            Role::Hold | Role::Change | Role::Move => 4,
+            Role::Hold | Role::Change | Role::Move | Role::Uproot => 4,
             _ => percent,
         })
     }
@@ -173,6 +177,7 @@ impl Writer {
         let (name, key) = (table.name, table.key());
         let form = match self.role {
             Role::Sweep | Role::Depend if self.dice.chance(25) => return format!("{name}.n > 0"),
+            Role::Uproot => return format!("{name}.{key} = {}", self.hot_rows[0][2]),
             Role::Hold | Role::Change | Role::Move => self.dice.below(65),
             Role::Sweep | Role::Look if name == self.subject.name => self.dice.between(35, 99),
             _ => self.dice.below(100),
@@ -306,6 +311,9 @@ impl Writer {
         // With several rows, the order would decide which of two errors MySQL gives for a new id.
         let filter = if column == "id" || change.contains("SELECT") && self.dice.chance(50) {
             self.one_row(table)
+        } else if change.starts_with("n = n + 1,") {
+            // MySQL may turn a subquery here into a join, which assigns in no fixed order.
+            self.own_condition(table)
         } else {
             self.condition(table, other) + &self.first_rows(table)
         };

@@ -125,8 +125,8 @@ impl Table {
         }
     }
 
-    pub fn definition(&self, order: Order) -> String {
-        let order = if order == Order::Descending {
+    pub fn definition(&self, variant: Variant) -> String {
+        let order = if variant == Variant::Descending {
             " DESC"
         } else {
             ""
@@ -139,10 +139,11 @@ impl Table {
             ),
             self.more.replace("(k)", &format!("(k{order})")),
         ];
-        all.extend(
-            self.has_primary_key()
-                .then(|| format!("PRIMARY KEY (id{order})")),
-        );
+        if variant == Variant::WideKeys && self.place == BY_K {
+            all.push("PRIMARY KEY (id, k), UNIQUE KEY (id)".to_owned());
+        } else if self.has_primary_key() {
+            all.push(format!("PRIMARY KEY (id{order})"));
+        }
         all.extend(self.parent.map(|(parent, actions)| {
             format!("KEY (p{order}), FOREIGN KEY (p) REFERENCES {parent} (id) {actions}")
         }));
@@ -150,11 +151,14 @@ impl Table {
     }
 }
 
-/// The order of all indexes, and so that in which a server visits rows.
+/// Definitions of the tables that mean the same to SQL.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub enum Order {
-    Ascending,
+pub enum Variant {
+    Usual,
+    /// All indexes are descending, and so is the order in which a server visits rows.
     Descending,
+    /// The primary keys include the sharding columns.
+    WideKeys,
 }
 
 /// A schedule uses the tables of one group, which has both ends of their foreign keys. Parents come first.

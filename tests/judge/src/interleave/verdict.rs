@@ -34,6 +34,9 @@ pub enum Likeness {
     /// On tables with descending indexes. Without gap locks, the order in which a statement visits rows decides whether it
     /// meets those that arrive while it waits, and SQL promises no such order.
     OtherScan,
+    /// On tables whose primary keys include the sharding column. To an older snapshot, a row that has changed shards is
+    /// one that was deleted and another that was inserted, as after a change of its primary key.
+    OtherKey,
 }
 
 pub struct Verdict {
@@ -46,7 +49,7 @@ pub struct Verdict {
 }
 
 pub async fn judge(
-    [plain, descending]: &mut [Stage; 2],
+    [plain, descending, wide]: &mut [Stage; 3],
     schedule: &Schedule,
     routed: &History,
 ) -> Result<Verdict> {
@@ -66,13 +69,25 @@ pub async fn judge(
         let mut steps = schedule.steps.iter().zip(&routed.events);
         let lacks_gaps =
             |step: &Step| schedule.sessions[step.session].level <= Level::ReadCommitted;
-        match search.other_orders(plain).await? {
-            None if steps.any(|(step, event)| event.has_waited() && lacks_gaps(step)) => {
-                let found = new_search().other_orders(descending).await?;
-                found.map(|_| Likeness::OtherScan)
-            }
-            found => found,
+        let mut found = search.other_orders(plain).await?;
+        if found.is_none() && steps.any(|(step, event)| event.has_waited() && lacks_gaps(step)) {
+            found = new_search()
+                .other_orders(descending)
+                .await?
+                .and(Some(Likeness::OtherScan));
         }
+        let reads_snapshot = |step: &Step| {
+            step.has_plain_read
+                && step.kind == Kind::Read
+                && schedule.sessions[step.session].level == Level::RepeatableRead
+        };
+        if found.is_none() && schedule.steps.iter().any(reads_snapshot) {
+            found = new_search()
+                .other_orders(wide)
+                .await?
+                .and(Some(Likeness::OtherKey));
+        }
+        found
     } else if pairs().all(|it| it.0.ended == it.1.ended) {
         Some(Likeness::Same)
     } else {

@@ -165,6 +165,12 @@ impl<'s, 'a> Change<'s, 'a> {
         self.matched(rows, more.len())
     }
 
+    /// The locking SELECT that finds the rows to change, and computes no value.
+    pub fn keys_query(mut self) -> Result<Query, Refusal> {
+        self.asked.clear();
+        self.rows_query(&[])
+    }
+
     /// The locking SELECT that finds the rows to change, with the extra columns `more`.
     pub fn rows_query(&self, more: &[String]) -> Result<Query, Refusal> {
         let statement = self.statement;

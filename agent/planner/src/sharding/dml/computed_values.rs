@@ -5,11 +5,12 @@ use std::collections::BTreeMap;
 
 use vt_sql::{
     splice::Splices,
-    syntax::{NodeId, NodeKind},
+    syntax::{NodeId, NodeKind, names::can_run_in_parts},
 };
 
 use super::insert::Insert;
 use super::insert_rows::InsertRows;
+use crate::sharding::catalog::Isolation;
 use crate::sharding::context::Statement;
 use crate::sharding::plan::query::Item;
 use crate::sharding::refusal::{Refusal, construct};
@@ -47,6 +48,9 @@ pub fn with_literals(
             source.text(lead).node(*value);
         }
         let query = source.finish(values.iter().map(item).collect());
+        if needs_locks_first(insert, values) {
+            statement.questions.new_rows(query.clone())?;
+        }
         let rows = statement.questions.new_rows(query)?;
         let Some(row) = rows.first().filter(|it| it.len() == values.len()) else {
             return Err(Refusal::Confused);
@@ -56,6 +60,16 @@ pub fn with_literals(
         }
     }
     Ok(Some(splices.apply(statement.sql).bytes))
+}
+
+/// MySQL runs subqueries in turn, so each sees the rows of a transaction that an earlier one has waited for. Replica sets run
+/// theirs at the same time. Without gap locks, they therefore run twice: first to wait, and then for their values.
+fn needs_locks_first(insert: &Insert<'_, '_>, values: &[NodeId]) -> bool {
+    let statement = insert.statement;
+    let tables = values.iter().flat_map(|it| statement.index.tables_in(*it));
+    statement.catalog.isolation() == Isolation::ReadCommitted
+        && tables.count() > 1
+        && can_run_in_parts(statement.tree, statement.sql)
 }
 
 /// Refuses an expression that cannot be evaluated separately, because it reads other columns of the row.

@@ -43,14 +43,15 @@ pub fn missing(new: &NewRows<'_, '_>, keys: &[&ForeignKey]) -> Result<Option<Ref
         {
             wanted.remove(&exact(&values));
         }
-        let Some(near) = new.rows.first().filter(|_| !wanted.is_empty()) else {
+        let first = new.rows.iter().map(|it| it.shard).min();
+        let Some(near) = first.filter(|_| !wanted.is_empty()) else {
             continue;
         };
         // The parent table may have been dropped while the checks were off.
         if parent.columns()?.is_empty() {
             return Ok(Some(no_parent()));
         }
-        let search = ParentSearch::new(parent, key, near.shard)?;
+        let search = ParentSearch::new(parent, key, near)?;
         if !search.has_all(&Vec::from_iter(wanted.into_values()))? {
             return Ok(Some(no_parent()));
         }
@@ -58,7 +59,10 @@ pub fn missing(new: &NewRows<'_, '_>, keys: &[&ForeignKey]) -> Result<Option<Ref
     Ok(None)
 }
 
-/// Locks those parents of `table` that exist and are free, for the values `wanted` of a key. `near` is a shard of the children.
+/// Locks the parents of rows that move, for the values `wanted` of a key. `near` is the first shard that they move to.
+///
+/// Whoever has a parent locked may be waiting for these rows, and notices their move as any other search does. So that parent
+/// is skipped, unless it is in a reference table, whose cascades MySQL runs in each shard.
 pub fn lock(
     table: &KeyedTable<'_, '_>,
     key: &ForeignKey,
@@ -69,11 +73,20 @@ pub fn lock(
     if wanted.is_empty() || parent.columns()?.is_empty() {
         return Ok(());
     }
+    let clause: &[u8] = if is_copied(&parent) {
+        b" FOR SHARE"
+    } else {
+        b" FOR SHARE SKIP LOCKED"
+    };
     let search = ParentSearch::new(parent, key, near)?;
     for wanted in Vec::from_iter(wanted).chunks(VALUES_PER_QUERY) {
-        search.lock(search.by_shard(wanted)?, b" FOR SHARE SKIP LOCKED")?;
+        search.lock(search.by_shard(wanted)?, clause)?;
     }
     Ok(())
+}
+
+fn is_copied(table: &KeyedTable<'_, '_>) -> bool {
+    !table.entry.is_spread() && table.entry.pinned.is_none()
 }
 
 fn exact_values(table: &KeyedTable<'_, '_>, columns: &[&Column], values: &[Vec<u8>]) -> KeyValues {
@@ -86,7 +99,7 @@ struct ParentSearch<'s, 'a> {
     parent: KeyedTable<'s, 'a>,
     names: &'s [String],
     columns: Vec<&'a Column>,
-    /// The shard whose copy of a reference table is read.
+    /// The first shard of the children, whose copy of a reference table is locked. Writers go through the copies in order.
     near: usize,
 }
 
@@ -145,7 +158,7 @@ impl<'s, 'a> ParentSearch<'s, 'a> {
     /// next INSERT there. Values whose shard is unknown are left out.
     fn by_shard(&self, wanted: &[KeyValues]) -> Result<BTreeMap<usize, Vec<KeyValues>>, Refusal> {
         let entry = self.parent.entry;
-        if !entry.is_spread() && entry.pinned.is_none() {
+        if is_copied(&self.parent) {
             return Ok(BTreeMap::from([(self.near, wanted.to_vec())]));
         }
         let is_named = |name: &&String| self.names.iter().any(|it| it.eq_ignore_case(*name));

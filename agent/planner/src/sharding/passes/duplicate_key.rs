@@ -25,6 +25,7 @@ use crate::sharding::plan::query::{Item, Query};
 use crate::sharding::plan::{Answer, Route, StepKind, WriteStep};
 use crate::sharding::refusal::{Refusal, construct};
 use crate::sharding::select::target::Target;
+use crate::sharding::sql::clauses::has_subquery;
 use crate::sharding::sql::literal::Key;
 use crate::sharding::table;
 use crate::sharding::table::{identity, owners};
@@ -86,10 +87,15 @@ pub fn unique_keys(insert: &Insert<'_, '_>, given: &mut InsertRows<'_>) -> PassR
     }
     given.duplicates = Duplicates::Unknown;
     let keys = keys(insert)?;
-    let computed = given.computed(insert.statement, |name| {
+    let mut computed = given.computed(insert.statement, |name| {
         let mut columns = keys.iter().flatten();
         columns.any(|it| it.eq_ignore_case(name))
     });
+    // A subquery must read its rows before the old row's cascades and triggers change them.
+    if kind(insert) == Kind::Takes {
+        let tree = insert.statement.tree;
+        computed.extend(given.values(|_, it| has_subquery(tree, it) && !computed.contains(&it)));
+    }
     rewritten(computed_values::with_literals(insert, given, &computed)?)
 }
 

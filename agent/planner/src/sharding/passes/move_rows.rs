@@ -56,7 +56,8 @@ pub fn run(statement: &Statement<'_>, all: &[RoutedTable<'_>]) -> PassResult {
     let mut steps = Vec::new();
     if !moving.is_empty() {
         check_table(statement, used)?;
-        lock_parents(&change, used, &columns, &moving)?;
+        let first = arrivals.first().copied().unwrap_or_default();
+        lock_parents(&change, used, &columns, (&moving, first))?;
         let moved = StepKind::Moved(table::moving_rows(used, arrivals));
         steps.push(WriteStep::new(moved, false));
     }
@@ -102,20 +103,18 @@ pub fn run(statement: &Statement<'_>, all: &[RoutedTable<'_>]) -> PassResult {
     nested_writes(statement, steps, updates, insertions.collect())
 }
 
-/// Locks the parents that the rows keep, so that a DELETE of one does not pass their new shard before they arrive. It does not
-/// wait for a parent: whoever has that may be waiting for these rows, and will notice their move as any other search does.
+/// Locks the parents that the rows keep, so that a DELETE of one does not pass their new shard before they arrive.
 fn lock_parents(
     change: &Change<'_, '_>,
     used: &RoutedTable<'_>,
     columns: &[String],
-    moving: &[MatchedRow<'_>],
+    (moving, near): (&[MatchedRow<'_>], usize),
 ) -> Result<(), Refusal> {
     let statement = change.statement;
     let Some(table) = KeyedTable::of(statement, used).filter(|_| key_checks::are_on(statement))
     else {
         return Ok(());
     };
-    let near = table::shard_of(used, change.new_id(&moving[0])?)?;
     for key in &table.keys()?.foreign {
         let kept = |row: &MatchedRow<'_>| {
             let values = key.columns.iter().map(|name| {

@@ -3,6 +3,7 @@
 use vt_sql::{LexOptions, Lexer};
 
 use super::lists::LONG_LIST;
+use super::reduce::is_spread;
 use crate::sharding::context::Statement;
 use crate::sharding::plan::{Part, Route};
 use crate::sharding::table::RoutedTable;
@@ -22,8 +23,10 @@ pub fn with_hints(statement: &Statement<'_>, all: &[RoutedTable<'_>], mut route:
 
 /// Bounds MySQL's search for the order of a large join. Unions have no keys, by which it would discard most orders early.
 fn search_depth(statement: &Statement<'_>, all: &[RoutedTable<'_>]) -> Option<String> {
-    const WHOLE_SEARCH_MAX: usize = 10;
-    if all.len() <= WHOLE_SEARCH_MAX || all.iter().all(|it| it.is_copied || it.shards.len() < 2) {
+    const WHOLE_SEARCH_MAX: usize = 8;
+    if all.len() <= WHOLE_SEARCH_MAX
+        || !is_spread(all) && !all.iter().any(|it| it.reduction.is_required)
+    {
         return None;
     }
     // MySQL merges subqueries and derived tables into the join around them.
@@ -31,7 +34,7 @@ fn search_depth(statement: &Statement<'_>, all: &[RoutedTable<'_>]) -> Option<St
     let sizes = blocks.map(|it| statement.index.tables_in(it.node).count());
     let depth = match sizes.max()? {
         ..=WHOLE_SEARCH_MAX => return None,
-        size if size <= 2 * WHOLE_SEARCH_MAX => 4,
+        size if size <= 20 => 4,
         _ => 2,
     };
     Some(format!("SET_VAR(optimizer_search_depth = {depth})"))

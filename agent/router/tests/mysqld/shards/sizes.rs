@@ -44,6 +44,15 @@ pub async fn limits_are_named(bed: &mut Testbed) {
     };
     bed.same(&[&chain(20, "@ a"), &nested(60), &within(45), &enclosed(99)])
         .await;
+    // Without a bound, MySQL would search for the best order of these unions for years.
+    let joins =
+        (1..40).map(|it| format!(" JOIN product p{it}x ON p{it}x.id = p{}x.amount", it - 1));
+    let joined = format!(
+        "SELECT COUNT(*) FROM product p0x{}",
+        String::from_iter(joins)
+    );
+    bed.same(&[&joined, &format!("{joined} WHERE p0x.id < 0")])
+        .await;
     // Deeper than a server allows, so it is only planned.
     let deepest = format!("VEXPLAIN PLAN {}", chain(98, "@ a"));
     bed.spread.query_drop(deepest).await.unwrap();
