@@ -1,4 +1,4 @@
-//! The counters of rows that have changed shards. Each replica set has them, for the rows that have arrived there.
+//! The counters of rows that have changed shards. Each replica set has them, for the rows that have left or arrived there.
 //!
 //! A transaction raises a counter just before it commits, and so keeps it locked only while it does. A locking read of a
 //! table's counters therefore waits for the commits under way, and for nothing else.

@@ -68,7 +68,7 @@ pub struct Transaction {
     lookups: Lookups,
     /// Obsolete rows of lookup vindex tables, to be deleted after the commit.
     leftovers: Option<Box<Leftovers>>,
-    /// The replica sets in which rows have arrived from other shards, each with the counter to raise at the commit.
+    /// The replica sets in which rows have changed shards, each with the counter to raise at the commit.
     pub moves: Moves,
     /// Holds the locks of GET_LOCK() that the session took while its own connection was at another replica set.
     lock_holder: Option<Box<State>>,

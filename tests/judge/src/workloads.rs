@@ -17,7 +17,6 @@ use tokio::time::{Instant, sleep, timeout};
 
 use crate::generate::dice::Dice;
 
-const CLIENTS: usize = 8;
 /// Longer than any fault lasts.
 const PATIENCE: Duration = Duration::from_secs(120);
 /// After these errors, a commit may or may not have happened.
@@ -44,6 +43,8 @@ pub struct Outcome {
     /// How often each anomaly was found.
     pub anomalies: BTreeMap<&'static str, usize>,
     pub errors: BTreeMap<u16, usize>,
+    /// One message for each error, except those of keys.
+    pub messages: BTreeMap<u16, String>,
     pub committed: usize,
 }
 
@@ -86,12 +87,14 @@ fn locked<T>(shared: &Mutex<T>) -> MutexGuard<'_, T> {
 }
 
 trait Workload: Send + Sync + 'static {
-    /// Runs one operation. `number` is its own.
+    const CLIENTS: usize;
+
+    /// Runs one operation of a client. `number` is the operation's own.
     fn operate(
         &self,
         conn: &mut Conn,
         dice: &mut Dice,
-        number: u64,
+        client_and_number: (usize, u64),
     ) -> impl Future<Output = Result<(), Error>> + Send;
 }
 
@@ -123,16 +126,20 @@ impl Setup {
     }
 
     /// Runs all operations, and counts their errors.
-    async fn drive(&self, workload: &Arc<impl Workload>) -> Result<Outcome> {
+    async fn drive<W: Workload>(&self, workload: &Arc<W>) -> Result<Outcome> {
         let (next, mut clients) = (Arc::new(AtomicU64::new(1)), JoinSet::new());
-        for client in 0..CLIENTS {
+        for client in 0..W::CLIENTS {
             let (setup, workload, next) = (self.clone(), Arc::clone(workload), Arc::clone(&next));
             clients.spawn(async move { setup.client(client, &*workload, &next).await });
         }
         let mut outcome = Outcome::default();
         while let Some(errors) = clients.join_next().await {
-            for code in errors?? {
+            for error in errors?? {
+                let code = code(&error);
                 *outcome.errors.entry(code).or_default() += 1;
+                if !matches!(code, 1062 | 1452) {
+                    outcome.messages.insert(code, error.to_string());
+                }
             }
         }
         Ok(outcome)
@@ -143,19 +150,23 @@ impl Setup {
         own: usize,
         workload: &impl Workload,
         next: &AtomicU64,
-    ) -> Result<Vec<u16>> {
-        let mut dice = Dice::new(self.seed.wrapping_mul(CLIENTS as u64) + own as u64);
+    ) -> Result<Vec<Error>> {
+        let mut dice = Dice::new(self.seed.wrapping_mul(1_000) + own as u64);
         let (mut conn, mut errors) = (self.connect(own).await?, Vec::new());
         loop {
             let number = next.fetch_add(1, Ordering::Relaxed);
             if number > self.operations {
                 return Ok(errors);
             }
-            let done = timeout(PATIENCE, workload.operate(&mut conn, &mut dice, number)).await;
+            let done = timeout(
+                PATIENCE,
+                workload.operate(&mut conn, &mut dice, (own, number)),
+            )
+            .await;
             let Err(error) = done.context("an operation does not end")? else {
                 continue;
             };
-            errors.push(code(&error));
+            errors.push(error);
             if conn.query_drop("ROLLBACK").await.is_err() {
                 conn = self.connect(own + errors.len()).await?;
             }

@@ -10,7 +10,7 @@ use vt_tests::cluster::{
 };
 
 use super::{
-    backups, create_keyspace, demo, failover, isolation, one_database, overload, policy,
+    backups, create_keyspace, demo, failover, isolation, one_database, overload, policy, races,
     references, router_tls, sharded_changes, sharded_keys, sharding, succeeds, users, workloads,
 };
 
@@ -104,6 +104,7 @@ mod two_sets {
         foreign_keys_are_added_and_dropped_online => async |it| movement(it, &["225"]).await,
         interleaved_sessions_get_what_one_server_gives => isolation::interleavings,
         keys_hold_over_two_replica_sets => sharded_keys::keys_hold,
+        races_within_a_statement_end_as_on_one_server => races::end_as_on_one_server,
         many_writers_keep_keys_and_isolation => workloads::keep_their_promises,
         generated_ddl_keeps_every_row_findable => sharded_changes::generated_changes,
         generated_statements_answer_as_on_one_server => sharding::generated_statements,

@@ -34,6 +34,7 @@ mod one_database;
 mod operations;
 mod overload;
 mod policy;
+mod races;
 mod references;
 mod router_tls;
 mod sessions;

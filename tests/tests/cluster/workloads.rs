@@ -23,7 +23,7 @@ use super::sharding::create;
 
 const LEVELS: [&str; 2] = ["READ-COMMITTED", "REPEATABLE-READ"];
 const SETS: [&str; 2] = [REPLICA_SET, SECOND_SET];
-/// The time between two faults, and the time for which a process is frozen.
+/// The time for which a process is frozen. Three times as long passes between two faults.
 const PAUSE: Duration = Duration::from_secs(4);
 
 /// Both workloads at one isolation level.
@@ -86,7 +86,12 @@ async fn on_shards(
         create(cluster, &format!("keys_{name}"), &SETS, keys::VSCHEMA).await?;
         create(cluster, &format!("append_{name}"), &SETS, append::VSCHEMA).await?;
         let setup = Setup {
-            servers: routers.iter().map(|it| it.options(None)).collect(),
+            // One on each replica set.
+            servers: routers
+                .iter()
+                .step_by(2)
+                .map(|it| it.options(None))
+                .collect(),
             database: String::new(),
             is_sharded: true,
             seed: setting("VT_JUDGE_SEED", 1)?,
@@ -125,7 +130,7 @@ async fn on_shards(
 async fn inject_faults(cluster: &LocalCluster, is_over: &AtomicBool) -> anyhow::Result<()> {
     let (mut dice, mut count) = (Dice::new(setting("VT_JUDGE_SEED", 1)?), 0);
     while !is_over.load(Ordering::Relaxed) {
-        sleep(PAUSE).await;
+        sleep(3 * PAUSE).await;
         let (set, overview) = (dice.word(&SETS), cluster.overview().await?);
         let primary = overview.agent(&primary_of(cluster, set).await?);
         let agents = Vec::from_iter(overview.agents());

@@ -83,7 +83,7 @@ pub enum Refusal {
     NoMemory { limit_mib: usize },
     /// Another session inserted a conflicting row after the planner's check. The caller undoes and replans the upsert.
     #[error(
-        "Duplicate entry, inserted by another session at the same time; run the statement again"
+        "Another session has inserted a row with the same key at the same time; run the statement again"
     )]
     Overtaken,
     #[error(
@@ -179,8 +179,8 @@ impl Refusal {
             | Refusal::NoPlace { .. }
             | Refusal::Scatter(_)
             | Refusal::KeyChange(_) => 1235,
-            Refusal::Overtaken | Refusal::Duplicate { .. } => 1062,
-            Refusal::RowsMoved(_) | Refusal::CopiesDiffer => 1205,
+            Refusal::Duplicate { .. } => 1062,
+            Refusal::Overtaken | Refusal::RowsMoved(_) | Refusal::CopiesDiffer => 1205,
             Refusal::HasChildren(_) => 1451,
             Refusal::NoParent(_) => 1452,
             Refusal::CascadeDuplicate { .. } => 1761,
@@ -209,7 +209,6 @@ impl Refusal {
             }
             Refusal::NullKey(_)
             | Refusal::NullLookup { .. }
-            | Refusal::Overtaken
             | Refusal::Duplicate { .. }
             | Refusal::CascadeDuplicate { .. }
             | Refusal::HasChildren(_)
@@ -218,6 +217,7 @@ impl Refusal {
             Refusal::KeyTooLong(_) => b"22001",
             Refusal::OutOfRange { .. } => b"22003",
             Refusal::ReadsTarget(_)
+            | Refusal::Overtaken
             | Refusal::RowsMoved(_)
             | Refusal::CopiesDiffer
             | Refusal::CascadeTooDeep

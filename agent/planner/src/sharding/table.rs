@@ -392,3 +392,15 @@ pub fn place_of(all: &[RoutedTable<'_>], id: TableId) -> Option<usize> {
 pub fn routed<'s, 'a>(all: &'s [RoutedTable<'a>], id: TableId) -> Option<&'s RoutedTable<'a>> {
     place_of(all, id).map(|it| &all[it])
 }
+
+/// Whether the statement is a write that reads this table from a snapshot, as some do below REPEATABLE READ.
+pub fn is_unlocked_source(statement: &Statement<'_>, table: &RoutedTable<'_>) -> bool {
+    statement.kind() != NodeKind::Query
+        && !statement.names.table(table.id).changes
+        && statement.source().lock(table.id).is_none()
+}
+
+/// Whether the write has such a table. Each of its steps would then read from another snapshot.
+pub fn reads_snapshot(statement: &Statement<'_>, all: &[RoutedTable<'_>]) -> bool {
+    all.iter().any(|it| is_unlocked_source(statement, it))
+}

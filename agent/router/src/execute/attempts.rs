@@ -22,7 +22,7 @@ pub(super) fn has_raced(failure: &Failure) -> bool {
     matches!(
         failure,
         Failure::Answer(RouterError::OverShards(
-            Refusal::RowsMoved(_) | Refusal::CopiesDiffer
+            Refusal::Overtaken | Refusal::RowsMoved(_) | Refusal::CopiesDiffer
         ))
     )
 }

@@ -131,6 +131,7 @@ async fn a_sharded_keyspace_returns_the_same_results_as_one_server() {
     prepared_statements(&mut bed).await;
     changed_unsharded_table(&mut bed).await;
     long_orders(&mut bed).await;
+    sizes::large_joins_end(&mut bed).await;
     sizes::limits_are_named(&mut bed).await;
     sizes::planning_stalls_no_other_session_and_can_be_killed(&mut bed).await;
     pages::have_the_rows_and_counts_of_one_server(&mut bed).await;

@@ -41,6 +41,7 @@ const PLOTS: &[&[(usize, Act)]] = &[
     &[(0, Begin), (0, Run(Hold)), (1, Run(Sweep)), (0, Run(Add)), (0, End)],
     &[(0, Begin), (0, Run(Hold)), (1, Run(Depend)), (2, Run(Change)), (2, End), (0, End)],
     &[(0, Begin), (0, Run(Hold)), (1, Run(Uproot)), (2, Run(Move)), (2, End), (0, End)],
+    &[(0, Begin), (0, Run(Hold)), (1, Run(Depend)), (2, Run(Sweep)), (2, End), (0, End)],
     // A write depends on rows that are changed after its snapshot, or are not committed yet.
     &[(0, Begin), (0, Run(Look)), (1, Run(Change)), (1, End), (0, Run(Depend))],
     &[(0, Begin), (0, Run(Change)), (1, Run(Depend)), (0, Run(Change)), (0, End)],

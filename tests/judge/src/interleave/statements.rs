@@ -73,7 +73,7 @@ impl Writer {
                 let parent = parent.filter(|_| self.dice.chance(50));
                 return (parent.unwrap_or_else(|| self.besides(subject)), subject);
             }
-            Role::Hold if self.dice.chance(20) => return (self.besides(subject), subject),
+            Role::Hold if self.dice.chance(25) => return (self.besides(subject), subject),
             Role::Uproot => parent.unwrap_or(subject),
             Role::Sweep if self.dice.chance(45) => parent.unwrap_or(subject),
             _ => subject,
@@ -305,6 +305,13 @@ impl Writer {
             "n" if self.role == Role::Depend && self.dice.chance(25) => {
                 format!("n = n + 1, n = n + {}", self.subquery(other))
             }
+            "n" if self.role == Role::Depend && self.dice.chance(35) => {
+                let (key, source) = (other.key(), other.path());
+                let link = format!("{}.{key} = {}.{}", other.name, table.name, table.key());
+                let change = format!("n = (SELECT MAX(n) FROM {source} WHERE {link})");
+                let filter = self.own_condition(table);
+                return format!("UPDATE {} SET {change} WHERE {filter}", table.path());
+            }
             "n" if self.role != Role::Depend && self.dice.chance(60) => "n = n + 1".to_owned(),
             _ => format!("{column} = {}", self.expression(column, other)),
         };
@@ -381,7 +388,10 @@ impl Writer {
     }
 
     fn insert_select(&mut self, table: &Table, other: &Table) -> String {
-        let ((verb, end), key) = (self.verb(table), other.key());
+        let ((mut verb, end), key) = (self.verb(table), other.key());
+        if other.follows(table) {
+            verb = "INSERT";
+        }
         let list = match self.dice.below(4) {
             _ if table.is_numbered() => "k, p, n".to_owned(),
             0 if other.is_narrow() && !other.is_numbered() => "*".to_owned(),

@@ -47,7 +47,14 @@ fn parse(list: &str) -> Vec<u64> {
 }
 
 impl Workload for Diary {
-    async fn operate(&self, conn: &mut Conn, dice: &mut Dice, number: u64) -> Result<(), Error> {
+    const CLIENTS: usize = 8;
+
+    async fn operate(
+        &self,
+        conn: &mut Conn,
+        dice: &mut Dice,
+        (_, number): (usize, u64),
+    ) -> Result<(), Error> {
         let lists = (0..dice.between(2, 4)).map(|_| number / PER_LIST + dice.below(WINDOW) as u64);
         let lists = BTreeSet::from_iter(lists);
         let share_of_reads = *dice.pick(&[0, 50, 100]);

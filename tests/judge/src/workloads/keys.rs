@@ -35,15 +35,18 @@ const TABLES: [&str; 10] = [
     "CREATE TABLE rate (id BIGINT PRIMARY KEY, n INT NOT NULL)",
 ];
 const PURSES: usize = 50;
-const TASKS: usize = 6;
+/// The clients of a team compete for the same few rows. While they are in a deadlock, the other teams go on.
+const TEAMS: usize = 4;
+const TASKS: usize = 4 * TEAMS;
 /// These ids are in the four shards.
 const IN_EACH_SHARD: [u32; 4] = [1, 3, 11, 4];
 
 /// What an operation does that is checked afterwards.
 enum Effect {
     None,
-    Member,
-    Post,
+    /// With the team.
+    Member(usize),
+    Post(usize),
     Tally(String),
     Ledger,
     Hours(usize),
@@ -53,8 +56,8 @@ enum Effect {
 
 #[derive(Default)]
 struct Diary {
-    members: Vec<u64>,
-    posts: Vec<u64>,
+    members: [Vec<u64>; TEAMS],
+    posts: [Vec<u64>; TEAMS],
     /// For each word or task, how many increments have committed, and how many may have.
     tallies: BTreeMap<String, (u64, u64)>,
     hours: BTreeMap<usize, (u64, u64)>,
@@ -69,11 +72,17 @@ fn recent(dice: &mut Dice, ids: &[u64], count: usize) -> u64 {
 }
 
 impl Diary {
-    fn draw(&self, dice: &mut Dice, id: u64) -> (Vec<String>, Effect) {
-        let mut value = || format!("'v{}'", id / 60 + dice.below(5) as u64);
+    fn draw(&self, dice: &mut Dice, team: usize, id: u64) -> (Vec<String>, Effect) {
+        let mut value = || format!("'v{team}-{}'", id / 240 + dice.below(5) as u64);
         let (word, other) = (value(), value());
-        let (member, post) = (recent(dice, &self.members, 4), recent(dice, &self.posts, 4));
-        let (owner, task) = (dice.between(1, 99), dice.below(TASKS));
+        let (member, post) = (
+            recent(dice, &self.members[team], 3),
+            recent(dice, &self.posts[team], 3),
+        );
+        let (owner, task) = (
+            dice.between(1, 99),
+            dice.below(TASKS / TEAMS) * TEAMS + team,
+        );
         let verb = dice.word(&["INSERT", "INSERT IGNORE", "REPLACE"]);
         let form = dice.below(28);
         let sql = match form {
@@ -108,8 +117,8 @@ impl Diary {
             }
         };
         let effect = match form {
-            0..3 => Effect::Member,
-            5..8 => Effect::Post,
+            0..3 => Effect::Member(team),
+            5..8 => Effect::Post(team),
             18..20 => Effect::Tally(word.replace('\'', "")),
             22 | 23 => Effect::FindsOne,
             24..26 => Effect::Hours(task),
@@ -130,8 +139,8 @@ impl Diary {
         }
         self.committed += usize::from(fate == Fate::Committed);
         match effect {
-            Effect::Member if is_stored => self.members.push(id),
-            Effect::Post if is_stored => self.posts.push(id),
+            Effect::Member(team) if is_stored => self.members[team].push(id),
+            Effect::Post(team) if is_stored => self.posts[team].push(id),
             Effect::Tally(word) => count(self.tallies.entry(word).or_default()),
             Effect::Hours(task) => count(self.hours.entry(task).or_default()),
             Effect::Ledger => drop(self.tokens.insert(id, fate)),
@@ -141,8 +150,15 @@ impl Diary {
 }
 
 impl Workload for Mutex<Diary> {
-    async fn operate(&self, conn: &mut Conn, dice: &mut Dice, id: u64) -> Result<(), Error> {
-        let (statements, effect) = locked(self).draw(dice, id);
+    const CLIENTS: usize = 4 * TEAMS;
+
+    async fn operate(
+        &self,
+        conn: &mut Conn,
+        dice: &mut Dice,
+        (client, id): (usize, u64),
+    ) -> Result<(), Error> {
+        let (statements, effect) = locked(self).draw(dice, client % TEAMS, id);
         let end = (statements.len() > 1 || dice.chance(40)).then(|| dice.chance(90));
         let (mut fate, mut rows) = (Fate::Failed, None);
         let run = async {
@@ -211,7 +227,11 @@ impl Keys {
             let sql = format!("SELECT {parent} FROM {child} WHERE {parent} IS NOT NULL");
             let named: Vec<u64> = conn.query(sql).await?;
             outcome.add(
-                "orphan",
+                if child == "post" {
+                    "orphaned post"
+                } else {
+                    "orphaned note"
+                },
                 named.iter().filter(|it| !ids.contains(it)).count(),
             );
         }

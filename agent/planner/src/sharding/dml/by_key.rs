@@ -113,7 +113,28 @@ impl<'s, 'a> Change<'s, 'a> {
         if !is_joined && !change.asked.is_empty() {
             change.check_order()?;
         }
-        Ok(change)
+        Ok(change.with_one_snapshot(all))
+    }
+
+    /// Lets the locking query compute the subqueries too, if each statement by key would read them from another snapshot.
+    fn with_one_snapshot(mut self, all: &[RoutedTable<'_>]) -> Self {
+        let statement = self.statement;
+        let has_generated = || {
+            self.used
+                .columns(statement)
+                .iter()
+                .any(|it| it.is_generated)
+        };
+        if table::reads_snapshot(statement, all)
+            && self.check_order().is_ok()
+            && (self.assigned.len() == 1 || !has_generated())
+            && hidden_members::check(statement, all).is_ok()
+        {
+            let reads = |it: &usize| has_subquery(statement.tree, self.assigned[*it].1);
+            let wanted = (0..self.assigned.len()).filter(|it| self.asked.contains(it) || reads(it));
+            self.asked = wanted.collect();
+        }
+        self
     }
 
     /// The values that identify each of these rows, and their columns.

@@ -7,7 +7,7 @@ use crate::sharding::plan::{Part, Route};
 use crate::sharding::refusal::Refusal;
 use crate::sharding::route::joins::follow_joins;
 use crate::sharding::select::target::Target;
-use crate::sharding::table::{RoutedTable, changed};
+use crate::sharding::table::{RoutedTable, changed, reads_snapshot};
 
 /// The servers that get the statement, each with the shards that it needs of the tables.
 pub enum InPlace<'s, 'a> {
@@ -32,6 +32,11 @@ impl<'s, 'a> InPlace<'s, 'a> {
                 .iter()
                 .any(|(target, here)| reads_other_shards(here, target.set)),
         }
+    }
+
+    /// Whether its shards would each read the write's sources from another snapshot.
+    pub fn mixes_snapshots(&self, statement: &Statement<'_>) -> bool {
+        matches!(self, InPlace::Each(shards) if shards.len() > 1 && reads_snapshot(statement, &shards[0].1))
     }
 
     pub fn route(self, statement: &Statement<'_>) -> Result<Route, Refusal> {

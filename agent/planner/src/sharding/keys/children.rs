@@ -10,6 +10,7 @@ use vt_sql::{
 use super::duties::{Duties, Event, changes_vindexes};
 use super::related::KeyedTable;
 use super::unique::list;
+use crate::sharding::catalog::Isolation;
 use crate::sharding::catalog::column::{Column, ColumnKind};
 use crate::sharding::catalog::keys::ForeignKey;
 use crate::sharding::limits::KEYS_PER_STATEMENT;
@@ -66,6 +67,11 @@ pub fn steps(
                 forbid(&child, &filter, refusal.err().unwrap_or(Refusal::Confused))
             }
             Some(event) => {
+                if event != Event::Delete
+                    && parent.statement.catalog.isolation() == Isolation::ReadCommitted
+                {
+                    steps.push(WriteStep::new(wait_for(&child, &filter), false));
+                }
                 let values = copies.then(|| &lost[0].new[..]);
                 let copied_from = copies.then(|| (parent.shown(), shown(parent, &lost[0].record)));
                 StepKind::Cascade(Cascade {
@@ -123,6 +129,16 @@ fn forbid(child: &KeyedTable<'_, '_>, filter: &[u8], refusal: Refusal) -> StepKi
     );
     query.rows_max = 0;
     StepKind::Forbid(Box::new((query, refusal)))
+}
+
+/// A step that only locks the matching rows. Below REPEATABLE READ, an UPDATE may pass over a new child whose transaction has
+/// let go of the parent, but has not yet committed on this replica set.
+fn wait_for(child: &KeyedTable<'_, '_>, filter: &[u8]) -> StepKind {
+    forbid(
+        child,
+        &[filter, b" HAVING COUNT(*) < 0"].concat(),
+        Refusal::Confused,
+    )
 }
 
 /// The statement that deletes the children, or sets their key to `values`, or else to NULL.

@@ -104,12 +104,14 @@ pub fn watch_moves<'a>(statement: &Statement<'a>, all: &mut [RoutedTable<'a>]) -
     let mut watched = BTreeMap::<_, (&RoutedTable<'_>, BTreeSet<usize>)>::new();
     for used in all.iter().filter(|it| it.shards.len() > 1) {
         let columns = used.sharding_columns();
-        if columns.is_empty() || statement.source().lock(used.id).is_none() {
+        let is_locked = statement.source().lock(used.id).is_some();
+        if columns.is_empty() || !(is_locked || table::is_unlocked_source(statement, used)) {
             continue;
         }
         // A row that leaves one of the listed primary keys for another is a new row on one server too.
         let is_listed = |it: &String| table::facts(statement, used.id, it).next().is_some();
-        if used.is_narrowed
+        if is_locked
+            && used.is_narrowed
             && columns.iter().all(is_listed)
             && let Some(primary) = table::keys(statement, used)?.primary()
             && columns.iter().all(|it| primary.has(it))

@@ -14,6 +14,7 @@ use vt_vschema::{TableVindex, vindex::Destination};
 
 use super::keys_of_insert;
 use super::pass::{PassOutcome::Unchanged, PassResult, planned, rewritten};
+use crate::sharding::catalog::Isolation;
 use crate::sharding::catalog::sequence::NewIds;
 use crate::sharding::dml::insert::Insert;
 use crate::sharding::dml::insert_rows::{Duplicates, InsertRows};
@@ -135,7 +136,10 @@ pub fn conflicts(insert: &Insert<'_, '_>, given: &mut InsertRows<'_>) -> PassRes
         if !may_skip && keys.iter().any(|it| is_computed(insert, given, it)) {
             statement.questions.must_insert.set(true);
         }
-        given.duplicates = if is_optimistic {
+        // Without a gap lock, a row can still arrive. Its shard must not replace or update that one alone.
+        let may_arrive =
+            statement.catalog.isolation() == Isolation::ReadCommitted && !insert.ignores();
+        given.duplicates = if is_optimistic || may_arrive {
             Duplicates::NoneSoFar
         } else {
             Duplicates::LeftToShard

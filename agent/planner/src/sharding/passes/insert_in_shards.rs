@@ -9,7 +9,7 @@ use vt_vschema::TableVindex;
 
 use super::duplicate_key::may_be_elsewhere;
 use super::pass::{PassOutcome::Unchanged, PassResult, planned};
-use super::{keys_of_insert, sequence};
+use super::{insert_select, keys_of_insert, sequence};
 use crate::sharding::catalog::column::{Column, ColumnKind};
 use crate::sharding::dml::insert::{Insert, with_steps};
 use crate::sharding::dml::insert_source::{SourceColumn, SourceQuery};
@@ -57,6 +57,9 @@ pub fn run(insert: &Insert<'_, '_>) -> PassResult {
         || may_need_numbers(source, primary)?
     {
         return Ok(Unchanged);
+    }
+    if unit.anchor.shards.len() > 1 && table::reads_snapshot(insert.statement, insert.all) {
+        return insert_select::at_once_or_locked(insert);
     }
     sequence::raise_afterwards(insert.statement, insert.table);
     let parts = unit.anchor.shards.iter().map(|shard| {

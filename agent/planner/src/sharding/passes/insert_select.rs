@@ -15,9 +15,10 @@ use crate::sharding::dml::enum_errors;
 use crate::sharding::dml::insert::Insert;
 use crate::sharding::dml::insert_batches::Batches;
 use crate::sharding::dml::insert_source::target_columns;
-use crate::sharding::plan::query::Item;
+use crate::sharding::plan::query::{Item, Query};
 use crate::sharding::plan::{Answer, Route};
 use crate::sharding::refusal::{Refusal, construct};
+use crate::sharding::table::reads_snapshot;
 
 /// Replaces NOW() in INSERT .. SELECT by a literal, or each shard and each batch would use a different time.
 pub fn clock(insert: &Insert<'_, '_>) -> PassResult {
@@ -35,16 +36,15 @@ pub fn run(insert: &Insert<'_, '_>) -> PassResult {
         return Ok(Unchanged);
     };
     check_duplicates(insert)?;
-    let names = target_columns(insert);
-    let targets = names.iter().map(|it| insert.table.column(statement, it));
-    let items = targets.map(|it| Item::Computed(it.cloned())).collect();
-    let mut source = statement.source().query();
-    let reading = (source.node(query).without_options(statement.options)).finish(items);
+    let (names, reading) = reading(insert, query);
     if let Some(batches) = Batches::of(insert) {
         let mut first_try = reading.clone();
         first_try.rows_max = batches.rows_max();
         match statement.questions.attempt(first_try)? {
             Answer::Rows(rows) => return with_rows(insert, query, &names, rows),
+            Answer::TooLarge if reads_snapshot(statement, insert.all) => {
+                return rewritten(statement.source().all_shared());
+            }
             Answer::TooLarge => {
                 if let Some(steps) = batches.steps()? {
                     return planned(Route::Steps(steps));
@@ -54,6 +54,33 @@ pub fn run(insert: &Insert<'_, '_>) -> PassResult {
         }
     }
     with_rows(insert, query, &names, statement.questions.rows(reading)?)
+}
+
+/// For a query without locks, which each shard would read from another snapshot. Its rows are read at once if they are few.
+/// Otherwise it gets locks, which keep them from changing between the shards.
+pub fn at_once_or_locked(insert: &Insert<'_, '_>) -> PassResult {
+    let statement = insert.statement;
+    if let (Some(query), Ok(())) = (insert.query(), check_duplicates(insert)) {
+        let (names, mut reading) = reading(insert, query);
+        reading.rows_max = statement.catalog.batch_rows();
+        if let Answer::Rows(rows) = statement.questions.attempt(reading)? {
+            match with_rows(insert, query, &names, rows) {
+                Err(Refusal::Construct(_)) => {}
+                outcome => return outcome,
+            }
+        }
+    }
+    rewritten(statement.source().all_shared())
+}
+
+/// The columns that the statement fills, and the query for their values.
+fn reading(insert: &Insert<'_, '_>, query: NodeId) -> (Vec<Vec<u8>>, Query) {
+    let (statement, names) = (insert.statement, target_columns(insert));
+    let targets = names.iter().map(|it| insert.table.column(statement, it));
+    let items = targets.map(|it| Item::Computed(it.cloned())).collect();
+    let mut source = statement.source().query();
+    let reading = (source.node(query).without_options(statement.options)).finish(items);
+    (names, reading)
 }
 
 /// Rewrites INSERT .. SELECT with `rows`, for the columns `names`, in place of its query.

@@ -22,7 +22,8 @@ pub fn run(statement: &Statement<'_>, all: &[RoutedTable<'_>]) -> PassResult {
     let mut clauses = tree.children(tree.root());
     if clauses.all(|it| is_free(it) || !has_subquery(tree, it))
         && can_run_in_parts(tree, statement.sql)
-        && InPlace::of(statement, all).is_none_or(|it| it.reads_other_shards())
+        && InPlace::of(statement, all)
+            .is_none_or(|it| it.reads_other_shards() || it.mixes_snapshots(statement))
     {
         let query = Change::of(statement, all, table, &|_| false)?.keys_query()?;
         statement.questions.attempt(query)?;

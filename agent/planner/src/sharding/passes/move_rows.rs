@@ -42,6 +42,7 @@ pub fn run(statement: &Statement<'_>, all: &[RoutedTable<'_>]) -> PassResult {
     let stored: Vec<&Column> = stored.collect();
     let columns: Vec<String> = stored.iter().map(|it| it.name.clone()).collect();
     let (mut staying, mut moving, mut arrivals) = (Vec::new(), Vec::new(), BTreeSet::new());
+    let mut departures = BTreeSet::new();
     for row in change.rows(&columns)? {
         let before = change.id(&row)?;
         let after = change.new_id(&row)?;
@@ -50,6 +51,7 @@ pub fn run(statement: &Statement<'_>, all: &[RoutedTable<'_>]) -> PassResult {
             staying.push(row)
         } else {
             arrivals.extend(after);
+            departures.extend(before);
             moving.push(row)
         }
     }
@@ -58,7 +60,7 @@ pub fn run(statement: &Statement<'_>, all: &[RoutedTable<'_>]) -> PassResult {
         check_table(statement, used)?;
         let first = arrivals.first().copied().unwrap_or_default();
         lock_parents(&change, used, &columns, (&moving, first))?;
-        let moved = StepKind::Moved(table::moving_rows(used, arrivals));
+        let moved = StepKind::Moved(table::moving_rows(used, &arrivals | &departures));
         steps.push(WriteStep::new(moved, false));
     }
     check_values(&change, used, &stored, &moving)?;

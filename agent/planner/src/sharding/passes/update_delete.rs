@@ -10,7 +10,7 @@ use vt_sql::{
 };
 
 use super::lookup_writes;
-use super::pass::{PassOutcome::Unchanged, PassResult, nested_writes, planned};
+use super::pass::{PassOutcome::Unchanged, PassResult, nested_writes, planned, rewritten};
 use crate::sharding::context::Statement;
 use crate::sharding::dml::by_key::{Change, assigned, is_joined};
 use crate::sharding::dml::column_values::keeps_value;
@@ -36,7 +36,9 @@ pub fn several_tables(statement: &Statement<'_>, all: &[RoutedTable<'_>]) -> Pas
 /// Plans a statement whose servers need no rows of other shards.
 pub fn local(statement: &Statement<'_>, all: &[RoutedTable<'_>]) -> PassResult {
     match InPlace::of(statement, all) {
-        Some(servers) if !servers.reads_other_shards() => planned(servers.route(statement)?),
+        Some(servers) if !servers.reads_other_shards() && !servers.mixes_snapshots(statement) => {
+            planned(servers.route(statement)?)
+        }
         _ => Ok(Unchanged),
     }
 }
@@ -44,7 +46,14 @@ pub fn local(statement: &Statement<'_>, all: &[RoutedTable<'_>]) -> PassResult {
 /// Plans an UPDATE or DELETE whose servers read other shards, as unions or as fetched rows.
 pub fn with_unions(statement: &Statement<'_>, all: &[RoutedTable<'_>]) -> PassResult {
     hidden_members::check(statement, all)?;
-    InPlace::of(statement, all).map_or(Ok(Unchanged), |it| planned(it.route(statement)?))
+    match InPlace::of(statement, all) {
+        // Its rows could not be found by one query. Locks keep its sources from changing between the shards.
+        Some(servers) if servers.mixes_snapshots(statement) => {
+            rewritten(statement.source().all_shared())
+        }
+        Some(servers) => planned(servers.route(statement)?),
+        None => Ok(Unchanged),
+    }
 }
 
 /// The last pass for UPDATE and DELETE: finds the rows of all tables, and then changes them by key.

@@ -46,7 +46,7 @@ pub fn run<'a>(statement: &Statement<'a>, all: &mut [RoutedTable<'a>]) -> PassRe
             check_strings(statement, table, view)?;
             splices.replace(
                 statement.tree.span(statement.names.table(table.id).node),
-                derived(statement, table, view),
+                derived(statement, table, view)?,
             );
             carry_order(statement, table, view, &mut splices)?;
             views.push(table.clone());
@@ -92,16 +92,36 @@ fn alias(statement: &Statement<'_>, table: &RoutedTable<'_>) -> Vec<u8> {
     own.map_or_else(|| quoted(&table.name), |it| it.of(statement.sql).to_vec())
 }
 
-fn derived(statement: &Statement<'_>, table: &RoutedTable<'_>, view: &View) -> Vec<u8> {
-    // A query's locking clause does not apply to its derived tables, so it is repeated inside.
-    let mut text = [b"(", &view.query[..], &lock(statement, table)].concat();
+fn derived(
+    statement: &Statement<'_>,
+    table: &RoutedTable<'_>,
+    view: &View,
+) -> Result<Vec<u8>, Refusal> {
+    // A query's locking clause does not apply to its derived tables, so it is repeated inside. Nor does it apply to a view
+    // that MySQL cannot merge into the query.
+    let mut lock = lock(statement, table);
+    if !lock.is_empty() && !statement.reparse(&view.query, |it| Ok(is_merged(it)))? {
+        lock.clear();
+    }
+    let mut text = [b"(", &view.query[..], &lock].concat();
     text.extend([b") AS ", &alias(statement, table)[..]].concat());
     if view.renames_columns {
         let columns = table.columns(statement).iter();
         let columns: Vec<_> = columns.map(|it| quoted(it.name.as_bytes())).collect();
         text.extend([b" (", &columns.join(&b", "[..])[..], b")"].concat());
     }
-    text
+    Ok(text)
+}
+
+fn is_merged(view: &Statement<'_>) -> bool {
+    let tree = view.tree;
+    outermost_block(view).is_some_and(|block| {
+        tree.is_distinct(block.node) == Some(false)
+            && !combines_rows(view, block)
+            && tree
+                .child(block.query, |it| matches!(it, NodeKind::Limit { .. }))
+                .is_none()
+    })
 }
 
 /// A query that reads only a view inherits the view's ORDER BY, unless it has its own or combines rows.

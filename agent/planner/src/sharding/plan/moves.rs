@@ -6,7 +6,7 @@
 
 use crate::sharding::catalog::Shard;
 
-/// The rows of a table that arrive in these shards.
+/// The rows of a table that leave or arrive in these shards.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct MovingRows {
     pub keyspace: String,

@@ -26,6 +26,18 @@ async fn refused(session: &mut Conn, sql: &str, code: u16, words: &str) {
     }
 }
 
+/// Without a bound, MySQL would search for the best order of these unions for years.
+pub async fn large_joins_end(bed: &mut Testbed) {
+    let joins =
+        (1..40).map(|it| format!(" JOIN product p{it}x ON p{it}x.id = p{}x.amount", it - 1));
+    let joined = format!(
+        "SELECT COUNT(*) FROM product p0x{}",
+        String::from_iter(joins)
+    );
+    bed.same(&[&joined, &format!("{joined} WHERE p0x.id < 0")])
+        .await;
+}
+
 pub async fn limits_are_named(bed: &mut Testbed) {
     let nested = |depth: usize| {
         let (open, close) = ("(SELECT id FROM ".repeat(depth), ") AS t".repeat(depth));
@@ -43,15 +55,6 @@ pub async fn limits_are_named(bed: &mut Testbed) {
         format!("SELECT {open}SUM(id){close} FROM product")
     };
     bed.same(&[&chain(20, "@ a"), &nested(60), &within(45), &enclosed(99)])
-        .await;
-    // Without a bound, MySQL would search for the best order of these unions for years.
-    let joins =
-        (1..40).map(|it| format!(" JOIN product p{it}x ON p{it}x.id = p{}x.amount", it - 1));
-    let joined = format!(
-        "SELECT COUNT(*) FROM product p0x{}",
-        String::from_iter(joins)
-    );
-    bed.same(&[&joined, &format!("{joined} WHERE p0x.id < 0")])
         .await;
     // Deeper than a server allows, so it is only planned.
     let deepest = format!("VEXPLAIN PLAN {}", chain(98, "@ a"));

@@ -82,7 +82,7 @@ pub async fn run(arguments: Arguments, global: &Global) -> anyhow::Result<()> {
         }
         let checked = async {
             let scan = Scan {
-                copies: Copies::of(layout.table(&login, name).await?)?,
+                copies: Copies::of(&keyspace, layout.table(&login, name).await?)?,
                 session: TableReader::open(&login, &keyspace).await?,
                 layout: &layout,
                 model,

@@ -20,14 +20,17 @@ pub struct Row {
 
 pub struct Copies {
     pub table: CheckedTable,
+    /// The table's name with its keyspace. Without that, a transaction in chosen shards stays on one replica set.
+    path: String,
     key: Vec<Column>,
     stored: Vec<Column>,
 }
 
 impl Copies {
-    pub fn of(table: CheckedTable) -> Result<Self, Refusal> {
+    pub fn of(keyspace: &str, table: CheckedTable) -> Result<Self, Refusal> {
         let stored = table.columns.iter().filter(|it| !it.is_generated);
         Ok(Copies {
+            path: format!("{}.{}", quoted_name(keyspace), quoted_name(&table.name)),
             key: table.key_columns()?,
             stored: stored.cloned().collect(),
             table,
@@ -36,10 +39,6 @@ impl Copies {
 
     pub fn has_key(&self) -> bool {
         !self.key.is_empty()
-    }
-
-    fn name(&self) -> String {
-        quoted_name(&self.table.name)
     }
 
     /// The query for the first `count` rows that meet `condition`, in a session that has chosen a shard.
@@ -51,7 +50,7 @@ impl Copies {
         } else {
             String::new()
         };
-        let name = self.name();
+        let name = &self.path;
         format!("SELECT {list} FROM {name} WHERE {condition}{order} LIMIT {count}")
     }
 
@@ -89,11 +88,11 @@ impl Copies {
     }
 
     pub fn delete(&self, keys: &[&Key]) -> String {
-        format!("DELETE FROM {} WHERE {}", self.name(), self.with_keys(keys))
+        format!("DELETE FROM {} WHERE {}", self.path, self.with_keys(keys))
     }
 
     pub fn insert(&self, row: &Row) -> String {
-        let (name, list) = (self.name(), names(&self.stored));
+        let (name, list) = (&self.path, names(&self.stored));
         format!(
             "INSERT INTO {name} ({list}) VALUES ({})",
             row.values.join(", ")
