@@ -117,7 +117,7 @@ fn bytes_of<const N: usize>(digits: &[u8]) -> Option<[u8; N]> {
         _ => None,
     };
     let mut bytes = [0; N];
-    for (byte, pair) in bytes.iter_mut().zip(digits.chunks_exact(2)) {
+    for (byte, pair) in bytes.iter_mut().zip(digits.as_chunks::<2>().0) {
         *byte = (value(pair[0])? << 4) | value(pair[1])?;
     }
     Some(bytes)
@@ -125,7 +125,7 @@ fn bytes_of<const N: usize>(digits: &[u8]) -> Option<[u8; N]> {
 
 fn put_digits(place: &mut [u8], bytes: &[u8]) {
     const DIGITS: &[u8; 16] = b"0123456789abcdef";
-    for (pair, byte) in place.chunks_exact_mut(2).zip(bytes) {
+    for (pair, byte) in place.as_chunks_mut::<2>().0.iter_mut().zip(bytes) {
         pair[0] = DIGITS[usize::from(byte >> 4)];
         pair[1] = DIGITS[usize::from(byte & 15)];
     }

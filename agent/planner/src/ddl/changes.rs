@@ -146,7 +146,7 @@ impl Changes {
             }
             (Drop | Truncate, Table) => changes.verb = Verb::RemoveRows,
             (Rename, Table) => {
-                for pair in std::mem::take(&mut changes.tables).chunks_exact(2) {
+                for pair in std::mem::take(&mut changes.tables).as_chunks::<2>().0 {
                     changes.rename(&vschema.spelling(&pair[0]), &vschema.spelling(&pair[1]));
                 }
             }

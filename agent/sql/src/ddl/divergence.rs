@@ -165,9 +165,14 @@ impl Divergence {
 
     fn of_table_names(statement: &DdlStatement<'_>) -> Vec<Self> {
         let renames = match (statement.operation, statement.object) {
-            (Operation::Rename, ObjectKind::Table) => {
-                Vec::from_iter(statement.names.chunks_exact(2).map(|it| (&it[0], &it[1])))
-            }
+            (Operation::Rename, ObjectKind::Table) => Vec::from_iter(
+                statement
+                    .names
+                    .as_chunks()
+                    .0
+                    .iter()
+                    .map(|[old, new]| (old, new)),
+            ),
             (Operation::Alter, ObjectKind::Table) => {
                 Vec::from_iter(statement.actions().filter_map(|action| match action {
                     Action::RenameTable(to) => Some((statement.names.first()?, to)),

@@ -92,7 +92,7 @@ impl<'a> Vschemas<'a> {
                     continue;
                 };
                 // Rights in the whole keyspace cover its own tables.
-                let own = Some(keyspace).filter(|_| place.is_table());
+                let own = place.is_table().then_some(keyspace);
                 // Only tables in keyspaces qualify, so a system schema is never granted.
                 let route = (name.keyspace.as_deref().or(own))
                     .and_then(|it| self.snapshot.keyspace(it))

@@ -122,8 +122,7 @@ impl Sides<'_> {
                 ..Key::of_any(table, index.map_or("", |it| &it.name), names)?
             })
         };
-        Some([key(0, self.old, &names)?, key(1, self.new, &new_names)?])
-            .filter(|_| !names.is_empty())
+        (!names.is_empty()).then_some([key(0, self.old, &names)?, key(1, self.new, &new_names)?])
     }
 }
 

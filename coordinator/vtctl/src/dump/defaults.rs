@@ -28,7 +28,7 @@ impl Defaults {
                 let options = self.current.as_ref().and_then(|it| self.options.get(it));
                 if let (Some(options), Some(at)) = (options, table.options_at.take()) {
                     let rest = table.sql.split_off(at);
-                    table.sql.extend(options.bytes().chain([b' ']).chain(rest));
+                    table.sql.extend(options.bytes().chain(*b" ").chain(rest));
                 }
             }
             _ => {}

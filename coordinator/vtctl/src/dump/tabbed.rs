@@ -72,7 +72,7 @@ impl Tabbed {
                 (b"\\N", _) => values.extend(b"NULL"),
                 (_, None) => literal(field, values),
                 (_, Some(function)) => {
-                    values.extend(function.bytes().chain([b'(']));
+                    values.extend(function.bytes().chain(*b"("));
                     literal(field, values);
                     values.push(b')');
                 }

@@ -377,9 +377,12 @@ impl Writer {
         let has_two = self.dice.chance(20) && !other.follows(table);
         let rows = (0..1 + usize::from(has_two)).map(|_| {
             let computes = self.role == Role::Depend || self.dice.chance(40);
-            let values = columns.split(", ").map(|it| match computes {
-                true if !table.is_numbered() || it != "k" => self.expression(it, other),
-                _ => self.new_value(it).to_string(),
+            let values = columns.split(", ").map(|it| {
+                if computes && (!table.is_numbered() || it != "k") {
+                    self.expression(it, other)
+                } else {
+                    self.new_value(it).to_string()
+                }
             });
             format!("({})", Vec::from_iter(values).join(", "))
         });

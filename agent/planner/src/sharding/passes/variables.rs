@@ -32,7 +32,7 @@ pub fn variables_query(variables: &[&[u8]]) -> Query {
 
 /// An expression for each variable, from the answer to [`variables_query`].
 pub fn variable_values(rows: &[Vec<Vec<u8>>]) -> Vec<Vec<u8>> {
-    let triples = rows.iter().flat_map(|it| it.chunks_exact(3));
+    let triples = rows.iter().flat_map(|it| it.as_chunks::<3>().0);
     triples.map(|it| exact(&it[0], &it[1], &it[2])).collect()
 }
 

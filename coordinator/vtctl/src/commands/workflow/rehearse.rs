@@ -152,7 +152,7 @@ impl Sides {
         for number in 0..RUNS {
             let (verdict, time) = self.compare(&read.with_values(number, values)).await?;
             // The first run fills the caches of the router and of the new tables.
-            times.extend(Some(time).filter(|_| number > 0));
+            times.extend((number > 0).then_some(time));
             worst = worst.max(verdict);
             if worst >= Verdict::NotCompared(String::new()) {
                 return Ok(worst);
