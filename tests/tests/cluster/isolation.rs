@@ -61,15 +61,14 @@ pub async fn interleavings(cluster: &LocalCluster) -> anyhow::Result<()> {
     })
     .await?;
     println!("{report}");
-    ensure!(report.wrong == 0, "{report}");
-    // Too few schedules say nothing about rates.
-    let is_sample = count >= 400;
+    let has_met = report.waits * 10 > report.schedules;
+    ensure!(report.wrong == 0 && has_met, "{report}");
+    // Fewer schedules say little about rates and rare passes.
     ensure!(
-        !is_sample
+        count < 2_000
             || report.missed_passes().is_empty()
                 && report.extra_errors * 100 < report.schedules
-                && report.refused * 100 < report.statements
-                && report.waits * 10 > report.schedules,
+                && report.refused * 100 < report.statements,
         "{report}"
     );
     Ok(())

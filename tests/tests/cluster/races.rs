@@ -80,6 +80,23 @@ pub async fn end_as_on_one_server(cluster: &LocalCluster) -> anyhow::Result<()> 
         ensure!(found == Some(expected), "{statement}: {query}: {found:?}");
     }
 
+    // The lock of a duplicate lasts, although the transaction began with that error.
+    waiter.query_drop("SET autocommit = 0").await?;
+    ensure!(
+        waiter
+            .query_drop("INSERT INTO purse VALUES (1, 0)")
+            .await
+            .is_err()
+    );
+    waiter.query_drop("SELECT n FROM purse").await?;
+    let locking = other.query_drop("SELECT n FROM purse WHERE id = 1 FOR UPDATE NOWAIT");
+    ensure!(
+        locking
+            .await
+            .is_err_and(|it| it.to_string().contains("NOWAIT"))
+    );
+    waiter.query_drop("ROLLBACK").await?;
+
     // MySQL cannot merge this view into the query, and so reads it from the snapshot.
     holder
         .query_drop("START TRANSACTION WITH CONSISTENT SNAPSHOT")

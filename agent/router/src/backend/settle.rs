@@ -18,6 +18,8 @@ use crate::state::{Broken, Lease, State, TransactionEnd, Visibility, Xa};
 
 /// MySQL's ER_CANT_EXECUTE_IN_READ_ONLY_TRANSACTION.
 pub const READ_ONLY_TRANSACTION: u16 = 1792;
+/// A duplicate, a row with children, and a row without a parent.
+const BROKEN_KEYS: [u16; 3] = [1062, 1451, 1452];
 
 /// Handles a lost connection on which the statement did not run. Fails if a transaction or session state was lost.
 pub fn survive_loss(
@@ -139,6 +141,15 @@ pub fn settle(
     if let Some(code) = summary.error {
         state.may_have_ended = true;
         connection.note_error(code);
+        // An error has no status flags. Without autocommit, these leave a transaction open, with the locks of their checks.
+        if BROKEN_KEYS.contains(&code)
+            && !state.is_autocommit()
+            && !request
+                .traits
+                .intersects(Traits::IMPLICIT_COMMIT | Traits::MAY_COMMIT)
+        {
+            state.status = state.status.with(ServerStatus::IN_TRANSACTION);
+        }
     }
     if summary.last_insert_id != 0 && !request.keeps_insert_id
         || request.traits.intersects(Traits::SETS_LAST_INSERT_ID)

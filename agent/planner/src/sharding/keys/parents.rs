@@ -60,9 +60,6 @@ pub fn missing(new: &NewRows<'_, '_>, keys: &[&ForeignKey]) -> Result<Option<Ref
 }
 
 /// Locks the parents of rows that move, for the values `wanted` of a key. `near` is the first shard that they move to.
-///
-/// Whoever has a parent locked may be waiting for these rows, and notices their move as any other search does. So that parent
-/// is skipped, unless it is in a reference table, whose cascades MySQL runs in each shard.
 pub fn lock(
     table: &KeyedTable<'_, '_>,
     key: &ForeignKey,
@@ -73,14 +70,9 @@ pub fn lock(
     if wanted.is_empty() || parent.columns()?.is_empty() {
         return Ok(());
     }
-    let clause: &[u8] = if is_copied(&parent) {
-        b" FOR SHARE"
-    } else {
-        b" FOR SHARE SKIP LOCKED"
-    };
     let search = ParentSearch::new(parent, key, near)?;
     for wanted in Vec::from_iter(wanted).chunks(VALUES_PER_QUERY) {
-        search.lock(search.by_shard(wanted)?, clause)?;
+        search.lock(search.by_shard(wanted)?)?;
     }
     Ok(())
 }
@@ -117,7 +109,7 @@ impl<'s, 'a> ParentSearch<'s, 'a> {
     fn has_all(&self, wanted: &[KeyValues]) -> Result<bool, Refusal> {
         let exact = |values: &[Vec<u8>]| exact_values(&self.parent, &self.columns, values);
         for wanted in wanted.chunks(VALUES_PER_QUERY) {
-            let found = self.lock(self.by_shard(wanted)?, b" FOR SHARE")?;
+            let found = self.lock(self.by_shard(wanted)?)?;
             if wanted.len() == 1 && !found.is_empty() {
                 continue;
             }
@@ -190,11 +182,7 @@ impl<'s, 'a> ParentSearch<'s, 'a> {
     }
 
     /// Locks the rows with these values, and returns their values.
-    fn lock(
-        &self,
-        by_shard: BTreeMap<usize, Vec<KeyValues>>,
-        clause: &[u8],
-    ) -> Result<&'a [KeyValues], Refusal> {
+    fn lock(&self, by_shard: BTreeMap<usize, Vec<KeyValues>>) -> Result<&'a [KeyValues], Refusal> {
         // DISTINCT makes MySQL use a temporary table.
         let is_named = |name: &String| self.names.iter().any(|it| it.eq_ignore_case(name));
         let mut keys = self.parent.keys()?.unique.iter();
@@ -217,7 +205,7 @@ impl<'s, 'a> ParentSearch<'s, 'a> {
                     &[],
                     &Vec::from_iter(values.iter().map(Vec::as_slice)),
                 ),
-                clause,
+                b" FOR SHARE",
             ];
             (shard, sql.concat())
         }));
