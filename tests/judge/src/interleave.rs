@@ -4,6 +4,7 @@
 mod draw;
 mod play;
 mod schedule;
+mod search;
 mod stage;
 mod statements;
 mod tables;
@@ -21,10 +22,11 @@ use tokio::task::JoinSet;
 use vt_planner::sharding::passes_of_writes;
 
 use self::schedule::{Kind, Schedule};
+use self::search::REFUSED;
 use self::stage::Stage;
 use self::tables::{OFFICE, Variant};
 pub use self::tables::{OFFICE_VSCHEMA, vschema};
-use self::verdict::{Likeness, REFUSED, Verdict};
+use self::verdict::{Likeness, Verdict};
 use crate::statement_result::run;
 
 /// After this many failures, further ones are only counted, because shrinking takes long.

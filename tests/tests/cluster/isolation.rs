@@ -62,13 +62,12 @@ pub async fn interleavings(cluster: &LocalCluster) -> anyhow::Result<()> {
     .await?;
     println!("{report}");
     let has_met = report.waits * 10 > report.schedules;
-    ensure!(report.wrong == 0 && has_met, "{report}");
-    // Fewer schedules say little about rates and rare passes.
     ensure!(
-        count < 2_000
-            || report.missed_passes().is_empty()
-                && report.extra_errors * 100 < report.schedules
-                && report.refused * 100 < report.statements,
+        report.wrong == 0
+            && has_met
+            && report.missed_passes().is_empty()
+            && report.extra_errors * 100 < report.schedules
+            && report.refused * 100 < report.statements,
         "{report}"
     );
     Ok(())

@@ -67,6 +67,8 @@ pub fn schedule(seed: u64, has_two_sets: bool) -> Schedule {
         4..6 if has(Move) => subject(&mut dice, moves_alone),
         0..4 if has(Depend) => subject(&mut dice, is_child),
         0..4 if has(Sweep) => subject(&mut dice, |it| it.place == Place::Reference),
+        8.. if has(Add) => subject(&mut dice, Table::is_numbered),
+        9 if has(Change) => subject(&mut dice, |it| matches!(it.place, Place::WithLookup(_))),
         _ => subject(&mut dice, |_| true),
     };
     // Without gap locks, the most can happen behind a statement that waits.
@@ -116,12 +118,7 @@ pub fn schedule(seed: u64, has_two_sets: bool) -> Schedule {
             }
         };
         has_all_snapshots[number] &= act != End;
-        steps.push(Step {
-            session: number,
-            kind,
-            sql: sql.to_owned(),
-            has_plain_read: false,
-        });
+        steps.push(Step::new(number, kind, sql.to_owned()));
     }
     Schedule {
         tables,

@@ -52,7 +52,7 @@ pub struct History {
 
 /// A schedule that is being played.
 pub struct Play<'a> {
-    stage: &'a mut Stage,
+    pub stage: &'a mut Stage,
     schedule: &'a Schedule,
     pub events: Vec<Event>,
     running: JoinSet<(usize, Conn, Result<StatementResult>)>,

@@ -46,6 +46,37 @@ pub struct Step {
     pub sql: String,
     /// Whether it may read rows without locking them.
     pub has_plain_read: bool,
+    pub scans: Vec<Scan>,
+}
+
+/// A statement's search of one table.
+#[derive(Clone)]
+pub struct Scan {
+    pub table: &'static Table,
+    /// The part of its condition that reads no other table.
+    pub condition: String,
+    /// The place in the statement where that condition can be extended.
+    pub end: usize,
+}
+
+impl Scan {
+    /// What makes it pass over the row with this key.
+    pub fn without(&self, key: u32) -> String {
+        format!(" AND {}.{} + 0 <> {key}", self.table.name, self.table.key())
+    }
+}
+
+impl Step {
+    /// A step that reads no rows.
+    pub fn new(session: usize, kind: Kind, sql: String) -> Self {
+        Step {
+            has_plain_read: false,
+            scans: Vec::new(),
+            session,
+            kind,
+            sql,
+        }
+    }
 }
 
 #[derive(Clone)]
@@ -61,6 +92,10 @@ impl Schedule {
     /// those.
     pub fn reads_dirty(&self, step: &Step) -> bool {
         step.has_plain_read && self.sessions[step.session].level == Level::ReadUncommitted
+    }
+
+    pub fn lacks_gaps(&self, step: &Step) -> bool {
+        self.sessions[step.session].level <= Level::ReadCommitted
     }
 
     /// The schedules with one session or one step less.

@@ -8,6 +8,7 @@ use mysql_async::prelude::Queryable;
 use mysql_async::{Conn, Opts, OptsBuilder, Row};
 
 use super::Keyspaces;
+use super::schedule::Scan;
 use super::tables::{self, OFFICE, Place, ROWS, Table, Variant};
 use crate::statement_result::{Cells, run};
 
@@ -86,6 +87,20 @@ impl Stage {
             count += server.conn.query_first(sql).await?.unwrap_or(0);
         }
         Ok(count)
+    }
+
+    /// The keys of the rows that the scan matches now, in their committed or their latest version.
+    pub async fn matching(&mut self, scan: &Scan) -> Result<Vec<u32>> {
+        let (key, path) = (
+            scan.table.key(),
+            scan.table.path().replace(OFFICE, &self.office),
+        );
+        let query = format!("SELECT {key} FROM {path} WHERE {}", scan.condition);
+        let mut keys = self.onlooker.query(&query).await?;
+        let dirty = "SET TRANSACTION ISOLATION LEVEL READ UNCOMMITTED";
+        self.onlooker.query_drop(dirty).await?;
+        keys.extend(self.onlooker.query::<u32, _>(query).await?);
+        Ok(keys)
     }
 
     /// The sorted rows of each table.

@@ -1,9 +1,12 @@
 //! Draws the statements of a schedule. Most of them are about the same few rows. None depends on the order in which a
 //! server visits rows.
 
-use super::schedule::{Kind, Step};
+use super::schedule::{Kind, Scan, Step};
 use super::tables::{Place, ROWS, Table, VALUES};
 use crate::generate::dice::Dice;
+
+/// Surrounds the number of a scan, at its place in a statement that is being put together.
+const MARK: char = '§';
 
 /// What a statement is to do in its schedule. All roles but `Any` are about one table of the schedule, the subject.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -38,6 +41,7 @@ pub struct Writer {
     hot_rows: [[u32; 4]; 2],
     /// A value that is no row's id at first.
     hot_value: u32,
+    scans: Vec<Scan>,
 }
 
 impl Writer {
@@ -52,6 +56,7 @@ impl Writer {
             subject,
             role: Role::Any,
             snapshot_set: None,
+            scans: Vec::new(),
             dice,
             tables: subject.group(),
         }
@@ -106,12 +111,30 @@ impl Writer {
             _ => (Kind::Write, self.insert_select(table, other)),
         };
         let locks = usize::from(sql.contains(" FOR "));
-        Step {
-            session,
-            kind,
-            has_plain_read: sql.matches("SELECT").count() > locks,
-            sql,
+        let mut step = Step::new(session, kind, String::new());
+        step.has_plain_read = sql.matches("SELECT").count() > locks;
+        let mut pieces = sql.split(MARK);
+        while let Some(text) = pieces.next() {
+            step.sql += text;
+            let scan = pieces
+                .next()
+                .and_then(|it| self.scans.get(it.parse::<usize>().ok()?));
+            let end = step.sql.len();
+            step.scans
+                .extend(scan.cloned().map(|it| Scan { end, ..it }));
         }
+        step
+    }
+
+    /// Notes a scan, and returns its mark.
+    fn scan(&mut self, table: &Table, condition: &str) -> String {
+        let own = self.tables.iter().filter(|it| it.name == table.name);
+        self.scans.extend(own.map(|table| Scan {
+            table,
+            condition: condition.to_owned(),
+            end: 0,
+        }));
+        format!("{MARK}{}{MARK}", self.scans.len() - 1)
     }
 
     fn is_parent(&self, table: &Table) -> bool {
@@ -126,12 +149,8 @@ impl Writer {
         } else {
             new.to_string()
         };
-        Step {
-            session,
-            kind: Kind::Write,
-            sql: format!("INSERT INTO {path} (id, k, p, n) VALUES ({id}, {new}, {parent}, {n})"),
-            has_plain_read: false,
-        }
+        let sql = format!("INSERT INTO {path} (id, k, p, n) VALUES ({id}, {new}, {parent}, {n})");
+        Step::new(session, Kind::Write, sql)
     }
 
     /// A value that the column is likely to have in a row that other statements are about.
@@ -174,6 +193,11 @@ impl Writer {
     }
 
     fn own_condition(&mut self, table: &Table) -> String {
+        let condition = self.comparison(table);
+        format!("{condition}{}", self.scan(table, &condition))
+    }
+
+    fn comparison(&mut self, table: &Table) -> String {
         let (name, key) = (table.name, table.key());
         let form = match self.role {
             Role::Sweep | Role::Depend if self.dice.chance(25) => return format!("{name}.n > 0"),
@@ -205,13 +229,14 @@ impl Writer {
             _ if !self.reads_other(15) || is_below_child => self.own_condition(table),
             0..3 => {
                 let (column, filter) = (self.dice.word(&["k", "p"]), self.own_condition(other));
-                format!("{name}.{key} IN (SELECT {column} FROM {source} WHERE {filter})")
+                let all = self.scan(table, "TRUE");
+                format!("{name}.{key} IN (SELECT {column} FROM {source} WHERE {filter}){all}")
             }
             3..5 => format!("{name}.{key} = {}", self.subquery(other)),
             _ => {
                 let not = self.dice.word(&["", "NOT ", "NOT "]);
                 let own = if self.dice.chance(35) {
-                    "TRUE".to_owned()
+                    format!("TRUE{}", self.scan(table, "TRUE"))
                 } else {
                     self.own_condition(table)
                 };
@@ -312,6 +337,11 @@ impl Writer {
                 let filter = self.own_condition(table);
                 return format!("UPDATE {} SET {change} WHERE {filter}", table.path());
             }
+            "n" if self.dice.chance(5) => {
+                // It fails, and keeps the row locked.
+                let filter = self.one_row(table);
+                return format!("UPDATE {} SET n = 1e10 WHERE {filter}", table.path());
+            }
             "n" if self.role != Role::Depend && self.dice.chance(60) => "n = n + 1".to_owned(),
             _ => format!("{column} = {}", self.expression(column, other)),
         };
@@ -324,12 +354,28 @@ impl Writer {
         } else {
             self.condition(table, other) + &self.first_rows(table)
         };
-        format!("UPDATE {} SET {change} WHERE {filter}", table.path())
+        let ignore = self.ignore(&change, &filter);
+        format!(
+            "UPDATE {ignore}{} SET {change} WHERE {filter}",
+            table.path()
+        )
+    }
+
+    /// Which rows IGNORE skips for a new key may depend on their order, unless there is only one.
+    fn ignore(&mut self, change: &str, filter: &str) -> &'static str {
+        let is_one = filter.contains(".id = ") && !filter.contains("SELECT");
+        let has_any_order = is_one || !(change.starts_with("k ") || change.starts_with("id "));
+        if has_any_order && self.dice.chance(12) {
+            "IGNORE "
+        } else {
+            ""
+        }
     }
 
     fn delete(&mut self, table: &Table, other: &Table) -> String {
         let (filter, first) = (self.condition(table, other), self.first_rows(table));
-        format!("DELETE FROM {} WHERE {filter}{first}", table.path())
+        let ignore = self.ignore("", &filter);
+        format!("DELETE {ignore}FROM {} WHERE {filter}{first}", table.path())
     }
 
     fn joined_write(&mut self, table: &Table, other: &Table) -> String {
@@ -337,11 +383,11 @@ impl Writer {
         let (name, source) = (table.name, other.name);
         let is_copied = |it: &Table| matches!(it.place, Place::Reference | Place::Sourced);
         let is_one = other.has_primary_key() && !other.is_numbered();
-        let change = match self.dice.below(4) {
+        let change = match self.dice.below(5) {
             0 if !other.follows(table) => {
                 return format!("DELETE {} FROM {join} WHERE {filter}", table.path());
             }
-            1 if !is_copied(table) && !is_copied(other) => {
+            1..3 if !is_copied(table) && !is_copied(other) => {
                 let column = if table.is_numbered() { "n" } else { "k" };
                 format!("{name}.{column} = {}, {source}.n = 0", self.new_value("k"))
             }
@@ -354,10 +400,13 @@ impl Writer {
     /// The first words of an INSERT or REPLACE, and its end.
     fn verb(&mut self, table: &Table) -> (&'static str, String) {
         let n = format!("{}.n", table.name);
-        match self.dice.below(10) {
+        let update = format!(" ON DUPLICATE KEY UPDATE {n} = {n} + 1");
+        let has_lookup = matches!(table.place, Place::WithLookup(_));
+        match self.dice.below(if has_lookup { 6 } else { 11 }) {
             0 => ("REPLACE", String::new()),
             1 => ("INSERT IGNORE", String::new()),
-            2 | 3 => ("INSERT", format!(" ON DUPLICATE KEY UPDATE {n} = {n} + 1")),
+            2 | 3 => ("INSERT", update),
+            4 => ("INSERT IGNORE", update),
             _ => ("INSERT", String::new()),
         }
     }
