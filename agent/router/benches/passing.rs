@@ -1,5 +1,5 @@
-//! Sends a point select with changing keys through the router to a real mysqld; asserts and prints nothing. Run under callgrind
-//! by `tests/bench/instructions`: `cargo bench -p vt-router --bench passing -- [sharded-]text|prepared STATEMENTS`.
+//! Sends a point select or update with changing keys through the router to a real mysqld; asserts and prints nothing. Run under callgrind
+//! by `tests/bench/instructions`: `cargo bench -p vt-router --bench passing -- [sharded-]KIND STATEMENTS`.
 
 #![expect(clippy::unwrap_used, reason = "what cannot go on shall stop")]
 #![allow(
@@ -22,7 +22,7 @@ use self::server::{Mysqld, TestRouter};
 fn main() {
     let arguments: Vec<String> = env::args().filter(|a| !a.starts_with("--")).collect();
     let [_, kind, statements] = &arguments[..] else {
-        panic!("two arguments are needed: text or prepared, and how many statements");
+        panic!("two arguments are needed: the kind of statement, and how many statements");
     };
     let statements: usize = statements.parse().expect("the number of statements");
     let runtime = tokio::runtime::Builder::new_current_thread()
@@ -42,7 +42,13 @@ fn main() {
     let commands = match kind {
         "text" => passed::text(),
         "prepared" => passed::prepared(&mut client),
-        other => panic!("{other}: neither text nor prepared"),
+        "update" => passed::updates(),
+        "committed-update" => {
+            let level = "SET transaction_isolation = 'READ-COMMITTED'";
+            assert_eq!(client.query(level).0.error, None);
+            passed::updates()
+        }
+        other => panic!("{other}: not text, prepared, update or committed-update"),
     };
     Repeater::new(&mut client, &commands).ask(statements);
 }

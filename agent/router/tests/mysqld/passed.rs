@@ -39,6 +39,14 @@ pub fn text() -> Vec<Vec<u8>> {
         .collect()
 }
 
+/// Those that update the rows. They change no value, so all responses are alike.
+#[allow(dead_code, reason = "only the benchmark uses it")]
+pub fn updates() -> Vec<Vec<u8>> {
+    let update = |id| format!("UPDATE product SET amount = 3 WHERE id = {id}");
+    IDS.map(|id| packet(&encode_query(update(id).as_bytes(), NEW)))
+        .collect()
+}
+
 /// Prepares the SELECT as the session's first statement, and returns the packets that execute it.
 pub fn prepared(client: &mut RawClient) -> Vec<Vec<u8>> {
     let prepare = b"SELECT name FROM product WHERE id = ?";
@@ -62,7 +70,9 @@ impl<'a> Repeater<'a> {
     pub fn new(client: &'a mut RawClient, commands: &'a [Vec<u8>]) -> Self {
         client.stream.write_all(&commands[0]).unwrap();
         let (summary, answer) = client.read_answer(Answer::Results);
-        assert_eq!((summary.error, summary.rows), (None, 1));
+        let has_found =
+            summary.rows == 1 || String::from_utf8_lossy(&answer).contains("Rows matched: 1");
+        assert!(summary.error.is_none() && has_found);
         Self {
             client,
             commands,
