@@ -39,10 +39,13 @@ pub async fn check_unique<S: Servers>(
             Err(_) => return found.map(drop),
         }
         if let Some(row) = first_duplicate(servers, search, rows, " FOR SHARE").await? {
-            if are_computed && check.is_upsert {
-                return Err(Refusal::ComputedConflict.into());
-            }
-            return Err(search.duplicate(&row, rows, &servers.dialect().0).into());
+            let refusal = match (check.is_upsert, are_computed) {
+                (true, true) => Refusal::ComputedConflict,
+                // The planner has looked for this row, so it is new.
+                (true, false) => Refusal::Overtaken,
+                (false, _) => search.duplicate(&row, rows, &servers.dialect().0),
+            };
+            return Err(refusal.into());
         }
         servers.rely_on_locks();
         servers.note_moves(&check.arrivals);

@@ -14,6 +14,7 @@ mod literals;
 mod prepare;
 mod questions;
 mod servers;
+mod skipping;
 mod steps;
 
 pub use keys::first_duplicate;

@@ -209,7 +209,19 @@ pub trait Servers {
     /// ends after the last row. `first` is the part that runs next.
     async fn begin_snapshot(&mut self, first: Option<&Part>) -> Result<(), Self::Error>;
 
+    /// Runs `write` in the open transaction, and undoes it if it fails. Calls within `write` have a greater `depth`.
+    async fn or_nothing(
+        &mut self,
+        depth: u8,
+        write: impl AsyncFnOnce(&mut Self) -> Result<Changes, Self::Error>,
+    ) -> Result<Changes, Self::Error>;
+
     fn is_autocommit(&self) -> bool;
+
+    /// Whether the client counts the rows that an UPDATE matches as affected, and not only those that it changes.
+    fn counts_matched_rows(&self) -> bool {
+        false
+    }
 
     /// Chooses the transaction that the next statements use, and returns the previous choice.
     fn set_lookups(&mut self, lookups: Lookups) -> Lookups;

@@ -8,6 +8,7 @@ use vt_sql::splice::{qualified, quoted};
 use crate::keys::check_unique;
 use crate::literals::rows_of;
 use crate::servers::{Changes, ERRORS_OF_WAITING, Lookups, Row, Servers};
+use crate::skipping::{change_row, warning};
 
 /// The most warnings that are kept, like MySQL's `max_error_count`. Further ones are only counted.
 const CONDITIONS_MAX: usize = 1_024;
@@ -147,7 +148,8 @@ async fn run_step<S: Servers>(
             if step.must_insert && changes.affected_rows != 1 {
                 return Err(Refusal::ComputedConflict.into());
             }
-            if step.inserts_one && changes.affected_rows != 1 {
+            let is_skipped = step.may_be_skipped && changes.affected_rows == 0;
+            if step.inserts_one && changes.affected_rows != 1 && !is_skipped {
                 return Err(Refusal::Overtaken.into());
             }
             count_write(servers, (part, changes), counting, total).await?;
@@ -159,6 +161,28 @@ async fn run_step<S: Servers>(
             if total.affected_rows > before && total.last_insert_id == 0 {
                 total.last_insert_id = step.insert_id.unwrap_or(0);
             }
+        }
+        StepKind::Skippable(row) => {
+            let run = async |servers: &mut S, sql: &[u8]| {
+                let (mut done, once) = (
+                    Changes::default(),
+                    Counting {
+                        weight: 1,
+                        ..counting
+                    },
+                );
+                run_inner(servers, sql, once, &mut done)
+                    .await
+                    .map(|()| done)
+            };
+            let mut changes = Box::pin(change_row(servers, (row, counting.depth), run)).await?;
+            if let Some(id) = step
+                .insert_id
+                .filter(|_| changes.affected_rows > 0 && changes.last_insert_id == 0)
+            {
+                changes.last_insert_id = id;
+            }
+            add(total, changes, counting.weight);
         }
         StepKind::Lookup(sql) => {
             let done = Box::pin(run_in_lookups(servers, sql, counting, total)).await;
@@ -176,8 +200,9 @@ async fn run_step<S: Servers>(
                 return Err(forbidden.1.clone().into());
             }
         }
+        StepKind::Lock(query) => drop(Box::pin(rows_of(servers, query)).await?),
         StepKind::Fail(error) => return Err(error.clone().into()),
-        StepKind::Warn(error) => add(total, warning(error), 0),
+        StepKind::Warn(error) => add(total, warning(error.code(), error.to_string()), 0),
         StepKind::Leave(entries) => servers.leftovers().add(entries)?,
         StepKind::TakeOver { old, marking } => {
             if let Some(sql) = servers.leftovers().take_over(old, marking.as_deref())? {
@@ -193,15 +218,6 @@ async fn run_step<S: Servers>(
         }
     }
     Ok(())
-}
-
-fn warning(error: &Refusal) -> Changes {
-    let row = [
-        "Warning".to_owned(),
-        error.code().to_string(),
-        error.to_string(),
-    ];
-    Changes::of_warnings(vec![row.map(|it| Some(it.into())).to_vec()])
 }
 
 /// Returns what the write has done in the first copy.

@@ -56,7 +56,9 @@ pub use passes::passes_of_writes;
 pub use passes::variables::{variable_values, variables_query};
 pub use plan::answer_key::answer_key;
 pub use plan::entries::{Entries, Leftovers};
-pub use plan::key_steps::{Cascade, ChildPages, KeyValues, UniqueCheck, UniqueSearch};
+pub use plan::key_steps::{
+    Cascade, ChildPages, KeyValues, SkippableRow, UniqueCheck, UniqueSearch,
+};
 pub use plan::merged::{Merged, Page, ShortPage};
 pub use plan::moves::MovingRows;
 pub use plan::probe::{Estimate, Explain, Probe};

@@ -245,6 +245,7 @@ impl Session {
         };
         if self.state.process.take_reported_deadlock() {
             let (worker, state) = (&self.worker, &mut self.state);
+            worker.metrics.deadlocks.inc();
             Box::pin(self.transaction.roll_back_victim(worker, state)).await;
         }
         if self.transaction.affects_pending() {

@@ -34,7 +34,6 @@ use self::moves::Moves;
 pub use self::named_locks::concerns_lock;
 use self::participants::Participant;
 use self::pending::Effect;
-pub use self::start::Restart;
 use self::start::Start;
 use super::backend::sink::Sink;
 use super::backend::{Failure, Request, Target, Worker, settle, single};
@@ -299,10 +298,9 @@ impl Transaction {
 
     /// Rolls back everywhere, as MySQL does for the victim of a deadlock.
     pub async fn roll_back_victim(&mut self, worker: &Worker, own: &mut State) {
-        worker.metrics.deadlocks.inc();
         own.stop_interrupts();
         self.roll_back_others(worker, None).await;
-        if own.lease.is_some() {
+        if own.lease.is_some() && (own.is_in_transaction() || !own.is_autocommit()) {
             self.roll_back_first(worker, own).await;
         }
     }

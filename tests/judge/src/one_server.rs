@@ -388,7 +388,23 @@ impl Servers for OneServer {
         if let StatementResult::Changed(rows) = self.send(part, &sql).await? {
             changes.affected_rows = rows;
         }
+        if self.conn.get_warnings() > 0 {
+            changes.conditions = run(&mut self.conn, b"SHOW WARNINGS").await?.into_rows();
+        }
         Ok(changes)
+    }
+
+    async fn or_nothing(
+        &mut self,
+        depth: u8,
+        write: impl AsyncFnOnce(&mut Self) -> Result<Changes, End>,
+    ) -> Result<Changes, End> {
+        run(&mut self.conn, format!("SAVEPOINT row{depth}").as_bytes()).await?;
+        let done = write(self).await;
+        if done.is_err() {
+            run(&mut self.conn, format!("ROLLBACK TO row{depth}").as_bytes()).await?;
+        }
+        done
     }
 
     async fn fetch(

@@ -1,26 +1,33 @@
-//! Another session commits between two steps of a statement, which meanwhile waits for a row.
+//! Something happens between two steps of a statement, which meanwhile waits for a row: another session commits, or one
+//! of the statement's connections fails.
 
 use std::time::Duration;
 
-use anyhow::{Context as _, ensure};
+use anyhow::{Context as _, Result, ensure};
+use mysql_async::Conn;
 use mysql_async::prelude::Queryable as _;
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
+use vt_kit::eventually;
+use vt_proto::row_moves::MoveCounter;
 use vt_tests::cluster::local::{LocalCluster, REPLICA_SET, SECOND_SET};
 
+use super::isolation::primary_of;
 use super::sharding::create;
 
-/// The ids 1 and 3 are in the two shards of one replica set, and 4 is in the other.
+/// The keys 1 and 3 are in the two shards of the first replica set, and 11 and 4 in those of the second.
 const TABLES: &str = "CREATE TABLE team (id INT PRIMARY KEY, n INT); \
     CREATE TABLE board (id INT PRIMARY KEY, team INT, n INT, FOREIGN KEY (team) REFERENCES team (id)); \
     CREATE TABLE card (id INT PRIMARY KEY, board INT, FOREIGN KEY (board) REFERENCES board (id) ON DELETE CASCADE); \
+    CREATE TABLE guest (id INT PRIMARY KEY, team INT, FOREIGN KEY (team) REFERENCES team (id) ON DELETE SET NULL); \
     CREATE TABLE purse (id INT PRIMARY KEY, n INT); \
+    CREATE TABLE job (id INT, n TINYINT, line INT, PRIMARY KEY (id, line)); \
     CREATE VIEW total AS SELECT SUM(n) AS n FROM purse; \
     INSERT INTO team VALUES (1, 0), (3, 0); INSERT INTO purse VALUES (1, 100), (3, 100)";
 const TRANSFER: &str = "UPDATE purse SET n = n + IF(id = 1, -10, 10) WHERE id IN (1, 3)";
 const SUM: &str = "SELECT SUM(n) FROM team";
 
 /// The statement that waits for team 3, what is committed meanwhile, and a query with its answer afterwards.
-const RACES: [(&str, &str, &str, i64); 3] = [
+const RACES: [(&str, &str, &str, i64); 4] = [
     (
         "UPDATE team SET n = (SELECT n FROM purse WHERE purse.id = team.id) WHERE id IN (1, 3)",
         TRANSFER,
@@ -39,70 +46,237 @@ const RACES: [(&str, &str, &str, i64); 3] = [
         "SELECT COUNT(*) FROM card",
         0,
     ),
+    (
+        "INSERT IGNORE INTO board VALUES (11, 3, 0) ON DUPLICATE KEY UPDATE team = 77",
+        "INSERT INTO board VALUES (11, 1, 0)",
+        "SELECT team FROM board WHERE id = 11",
+        1,
+    ),
 ];
 
-pub async fn end_as_on_one_server(cluster: &LocalCluster) -> anyhow::Result<()> {
+struct Scene {
+    holder: Conn,
+    /// It is at READ COMMITTED.
+    waiter: Conn,
+    other: Conn,
+    watchers: Watchers,
+    /// A direct connection to each primary.
+    servers: [Conn; 2],
+}
+
+/// A connection to each primary that only looks at locks.
+struct Watchers([Conn; 2]);
+
+impl Watchers {
+    /// Waits until a statement waits for a row of a table whose name is like this.
+    async fn see_wait_for(&mut self, table: &str) -> Result<()> {
+        let sql = "SELECT 1 FROM performance_schema.data_locks WHERE lock_status = 'WAITING' AND object_name LIKE ?";
+        let waits = async || {
+            let [first, second] = &mut self.0;
+            let found: Option<u8> = first.exec_first(sql, (table,)).await?;
+            anyhow::Ok(found.or(second.exec_first(sql, (table,)).await?))
+        };
+        eventually("a statement waits", waits).await.map(drop)
+    }
+}
+
+async fn run(conn: &mut Conn, statements: &str) -> Result<()> {
+    for sql in statements.split("; ") {
+        let done = timeout(Duration::from_secs(20), conn.query_drop(sql)).await;
+        done.context(sql.to_owned())?.context(sql.to_owned())?;
+    }
+    Ok(())
+}
+
+async fn expect(conn: &mut Conn, query: &str, expected: i64) -> Result<()> {
+    let found: Option<i64> = conn.query_first(query).await?;
+    ensure!(found == Some(expected), "{query}: {found:?}");
+    Ok(())
+}
+
+pub async fn end_as_on_one_server(cluster: &LocalCluster) -> Result<()> {
     let entry =
         |name| format!(r#""{name}": {{"column_vindexes": [{{"column": "id", "name": "hash"}}]}}"#);
-    let tables = ["team", "board", "card", "purse"].map(entry).join(", ");
+    let tables = ["team", "board", "card", "guest", "purse", "job"].map(entry);
     let vschema = format!(
-        r#"{{"sharded": true, "vindexes": {{"hash": {{"type": "hash"}}}}, "tables": {{{tables}}}}}"#
+        r#"{{"sharded": true, "vindexes": {{"hash": {{"type": "hash"}}}}, "tables": {{{}}}}}"#,
+        tables.join(", ")
     );
     create(cluster, "raced", &[REPLICA_SET, SECOND_SET], &vschema).await?;
-    let router = cluster.routers().await?.remove(0);
-    let connect = async || router.connect(Some("raced")).await;
-    let (mut holder, mut waiter, mut other) =
-        (connect().await?, connect().await?, connect().await?);
-    for sql in TABLES.split("; ") {
-        other.query_drop(sql).await.context(sql)?;
-    }
-    waiter
-        .query_drop("SET transaction_isolation = 'READ-COMMITTED'")
+    let scene = async || Scene::open(cluster).await;
+    run(&mut scene().await?.other, TABLES).await?;
+    scene().await?.is_overtaken().await?;
+    scene().await?.waits_for_a_new_child().await?;
+    scene().await?.loses_a_connection(false).await?;
+    scene().await?.loses_a_connection(true).await?;
+    scene().await?.loses_a_deadlock_for_the_counters().await?;
+    scene()
+        .await?
+        .keeps_the_locks_of_a_failed_beginning()
         .await?;
-    for (statement, meanwhile, query, expected) in RACES {
-        holder.query_drop("BEGIN").await?;
-        holder
-            .query_drop("SELECT 1 FROM team WHERE id = 3 FOR UPDATE")
-            .await?;
-        let overtaking = async {
-            // If the statement has not got as far by then, it just comes later.
-            sleep(Duration::from_millis(500)).await;
-            for sql in meanwhile.split("; ") {
-                timeout(Duration::from_secs(20), other.query_drop(sql)).await??;
-            }
-            anyhow::Ok(holder.query_drop("COMMIT").await?)
+    scene().await?.reads_a_view_from_its_snapshot().await
+}
+
+impl Scene {
+    async fn open(cluster: &LocalCluster) -> Result<Self> {
+        let router = cluster.routers().await?.remove(0);
+        let connect = async || router.connect(Some("raced")).await;
+        let direct = async |set| {
+            let options = cluster.admin(&primary_of(cluster, set).await?, "mysql")?;
+            anyhow::Ok(Conn::new(options).await?)
         };
-        let (waited, overtaken) = tokio::join!(waiter.query_drop(statement), overtaking);
-        overtaken
-            .and(waited.map_err(Into::into))
-            .context(statement)?;
-        let found: Option<i64> = other.query_first(query).await?;
-        ensure!(found == Some(expected), "{statement}: {query}: {found:?}");
+        let both = async || anyhow::Ok([direct(REPLICA_SET).await?, direct(SECOND_SET).await?]);
+        let mut waiter = connect().await?;
+        run(&mut waiter, "SET transaction_isolation = 'READ-COMMITTED'").await?;
+        Ok(Scene {
+            holder: connect().await?,
+            other: connect().await?,
+            watchers: Watchers(both().await?),
+            servers: both().await?,
+            waiter,
+        })
     }
 
-    // The lock of a duplicate lasts, although the transaction began with that error.
-    waiter.query_drop("SET autocommit = 0").await?;
-    ensure!(
-        waiter
-            .query_drop("INSERT INTO purse VALUES (1, 0)")
-            .await
-            .is_err()
-    );
-    waiter.query_drop("SELECT n FROM purse").await?;
-    let locking = other.query_drop("SELECT n FROM purse WHERE id = 1 FOR UPDATE NOWAIT");
-    ensure!(
-        locking
-            .await
-            .is_err_and(|it| it.to_string().contains("NOWAIT"))
-    );
-    waiter.query_drop("ROLLBACK").await?;
+    async fn is_overtaken(&mut self) -> Result<()> {
+        for (statement, meanwhile, query, expected) in RACES {
+            let hold = "BEGIN; SELECT 1 FROM team WHERE id = 3 FOR UPDATE";
+            run(&mut self.holder, hold).await?;
+            let overtaking = async {
+                self.watchers.see_wait_for("team").await?;
+                run(&mut self.other, meanwhile).await?;
+                run(&mut self.holder, "COMMIT").await
+            };
+            let (waited, overtaken) = tokio::join!(self.waiter.query_drop(statement), overtaking);
+            overtaken.context(statement)?;
+            waited.context(statement)?;
+            let checked = expect(&mut self.other, query, expected).await;
+            checked.context(statement)?;
+        }
+        Ok(())
+    }
 
-    // MySQL cannot merge this view into the query, and so reads it from the snapshot.
-    holder
-        .query_drop("START TRANSACTION WITH CONSISTENT SNAPSHOT")
+    /// The child's transaction has let go of the parent, as between the two phases of a commit. All rows of its shard
+    /// match, so MySQL reads the table instead of the index, where an UPDATE passes over uncommitted rows.
+    async fn waits_for_a_new_child(&mut self) -> Result<()> {
+        let rows = (100..400).map(|id| format!("({id}, 5)"));
+        let rows = Vec::from_iter(rows).join(", ");
+        let insert = format!("INSERT INTO team VALUES (5, 0); INSERT INTO guest VALUES {rows}");
+        run(&mut self.other, &insert).await?;
+        let child =
+            "SET foreign_key_checks = 0; BEGIN; INSERT INTO `raced$c0_`.guest VALUES (4, 5)";
+        run(&mut self.servers[1], child).await?;
+        let committing = async {
+            let seen = self.watchers.see_wait_for("guest").await;
+            run(&mut self.servers[1], "COMMIT").await.and(seen)
+        };
+        let deleting = run(&mut self.waiter, "DELETE FROM team WHERE id = 5");
+        tokio::try_join!(deleting, committing)?;
+        expect(&mut self.other, "SELECT COUNT(team) FROM guest", 0).await
+    }
+
+    /// Stores a job on each replica set, and locks that of the second.
+    async fn hold_a_job(&mut self) -> Result<()> {
+        let rows = "DELETE FROM job; INSERT INTO job VALUES (1, 0, 1), (4, 0, 1)";
+        run(&mut self.other, rows).await?;
+        let hold = "BEGIN; SELECT 1 FROM job WHERE id = 4 FOR UPDATE";
+        run(&mut self.holder, hold).await
+    }
+
+    /// A statement has to run again, because a row has moved. But its transaction is gone, so it must not.
+    async fn loses_a_connection(&mut self, is_in_transaction: bool) -> Result<()> {
+        self.hold_a_job().await?;
+        // Outside a transaction, a second run would fail halfway.
+        let mut moved = 127;
+        if is_in_transaction {
+            moved = 0;
+            run(&mut self.waiter, "BEGIN; INSERT INTO job VALUES (1, 50, 2)").await?;
+        }
+        let meanwhile = async {
+            self.watchers.see_wait_for("job").await?;
+            let writer = "SELECT processlist_id FROM performance_schema.data_locks JOIN performance_schema.threads \
+                          USING (thread_id) WHERE object_name = 'job'";
+            let id: Option<u64> = self.servers[0].query_first(writer).await?;
+            let kill = format!("KILL {}", id.context("the waiter's connection")?);
+            run(&mut self.servers[0], &kill).await?;
+            let change = format!("UPDATE job SET id = 11, n = {moved} WHERE id = 4; COMMIT");
+            run(&mut self.holder, &change).await
+        };
+        let update = self.waiter.query_drop("UPDATE job SET n = n + 1");
+        let (updated, done) = tokio::join!(update, meanwhile);
+        done?;
+        let committed = self.waiter.query_drop("COMMIT").await;
+        ensure!(
+            updated.is_err() && committed.is_err() == is_in_transaction,
+            "{updated:?}, {committed:?}"
+        );
+        expect(&mut self.other, "SELECT SUM(n) FROM job", moved).await
+    }
+
+    /// The victim is the connection that reads the counters of moves, so no server rolls the statement back.
+    async fn loses_a_deadlock_for_the_counters(&mut self) -> Result<()> {
+        let [first, last] = [0, 7].map(|slot| MoveCounter::of("raced", b"job").raise(slot));
+        run(&mut self.servers[0], &format!("{first}; {last}")).await?;
+        self.hold_a_job().await?;
+        let meanwhile = async {
+            self.watchers.see_wait_for("job").await?;
+            run(
+                &mut self.servers[0],
+                &format!("BEGIN; {last}; {last}; {last}"),
+            )
+            .await?;
+            run(&mut self.holder, "COMMIT").await?;
+            self.watchers.see_wait_for("row_moves").await?;
+            run(&mut self.servers[0], &format!("{first}; ROLLBACK")).await
+        };
+        let update = run(&mut self.waiter, "BEGIN; UPDATE job SET n = n + 1; COMMIT");
+        tokio::try_join!(update, meanwhile)?;
+        expect(&mut self.other, "SELECT SUM(n) FROM job", 2).await
+    }
+
+    /// Without autocommit, a statement that fails has begun a transaction all the same.
+    async fn keeps_the_locks_of_a_failed_beginning(&mut self) -> Result<()> {
+        run(&mut self.waiter, "SET autocommit = 0").await?;
+        for failing in [
+            "INSERT INTO purse VALUES (1, 0)",
+            "UPDATE purse SET n = 1e20 WHERE id = 1",
+        ] {
+            ensure!(self.waiter.query_drop(failing).await.is_err());
+            run(&mut self.waiter, "SELECT n FROM purse WHERE id = 4").await?;
+            let locking = "SELECT n FROM purse WHERE id = 1 FOR UPDATE NOWAIT";
+            let locked = self.other.query_drop(locking).await;
+            let is_held = locked.is_err_and(|it| it.to_string().contains("NOWAIT"));
+            ensure!(is_held, "{failing}");
+            run(&mut self.waiter, "ROLLBACK").await?;
+            run(
+                &mut self.other,
+                "SELECT n FROM purse WHERE id = 1 FOR UPDATE",
+            )
+            .await?;
+        }
+        // This one begins none, but leaves a metadata lock, which must not stay on a connection in the pool.
+        ensure!(
+            run(&mut self.waiter, "SELECT missing FROM purse WHERE id = 1")
+                .await
+                .is_err()
+        );
+        run(
+            &mut self.waiter,
+            "SELECT n FROM purse WHERE id = 4; ROLLBACK",
+        )
         .await?;
-    other.query_drop("UPDATE purse SET n = n + 1").await?;
-    let found: Option<i64> = holder.query_first("SELECT n FROM total FOR UPDATE").await?;
-    ensure!(found == Some(200), "{found:?}");
-    Ok(holder.query_drop("COMMIT").await?)
+        run(
+            &mut self.servers[0],
+            "LOCK TABLES `raced$_40`.purse WRITE; UNLOCK TABLES",
+        )
+        .await
+    }
+
+    /// MySQL cannot merge this view into the query, and so takes no locks for it.
+    async fn reads_a_view_from_its_snapshot(&mut self) -> Result<()> {
+        let begin = "START TRANSACTION WITH CONSISTENT SNAPSHOT";
+        run(&mut self.holder, begin).await?;
+        run(&mut self.other, "UPDATE purse SET n = n + 1").await?;
+        expect(&mut self.holder, "SELECT n FROM total FOR UPDATE", 200).await?;
+        run(&mut self.holder, "COMMIT").await
+    }
 }

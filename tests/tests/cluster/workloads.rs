@@ -9,7 +9,7 @@ use futures_util::future::try_join_all;
 use mysql_async::prelude::Queryable as _;
 use mysql_async::{Conn, Opts, Row};
 use nix::sys::signal::Signal;
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 use vt_judge::generate::dice::Dice;
 use vt_judge::workloads::append::{self, Append};
 use vt_judge::workloads::keys::{self, Keys};
@@ -100,13 +100,21 @@ async fn on_shards(
         };
         pairs.push(Pair::create(setup, &name).await?);
     }
-    let is_over = AtomicBool::new(!has_faults);
+    let is_over = AtomicBool::new(false);
     let running = async {
         let outcomes = try_join_all(pairs.iter().map(Pair::run)).await;
         is_over.store(true, Ordering::Relaxed);
         outcomes
     };
-    let (outcomes, ()) = tokio::try_join!(running, inject_faults(cluster, &is_over))?;
+    let meanwhile = async {
+        if has_faults {
+            let faults = inject_faults(cluster, &is_over);
+            tokio::try_join!(faults, end_connections(cluster, &is_over)).map(drop)
+        } else {
+            compare_copies(cluster, &is_over).await
+        }
+    };
+    let (outcomes, ()) = tokio::try_join!(running, meanwhile)?;
     for set in SETS {
         let primary = cluster.admin(&primary_of(cluster, set).await?, "mysql")?;
         let mut admin = Conn::new(primary).await?;
@@ -124,6 +132,47 @@ async fn on_shards(
     for (pair, outcomes) in pairs.iter().zip(outcomes) {
         pair.check(outcomes).await?;
     }
+    for set in SETS.iter().filter(|_| has_faults) {
+        let check = ["replica-set", "check", set];
+        cluster
+            .vtctl_within(&check, Duration::from_secs(300))
+            .await?;
+    }
+    Ok(())
+}
+
+/// The check of reference tables must not take a write that is under way for a difference.
+async fn compare_copies(cluster: &LocalCluster, is_over: &AtomicBool) -> anyhow::Result<()> {
+    while !is_over.load(Ordering::Relaxed) {
+        sleep(PAUSE / 2).await;
+        let check = ["vschema", "check-references", "keys_calm0"];
+        cluster.vtctl(&check).await?;
+    }
+    Ok(())
+}
+
+/// Ends connections that hold locks while their router is busy elsewhere. A failover does that too, but too seldom to meet
+/// each step of a statement.
+async fn end_connections(cluster: &LocalCluster, is_over: &AtomicBool) -> anyhow::Result<()> {
+    const IDLE_HOLDER: &str = "SELECT processlist_id FROM performance_schema.data_locks JOIN performance_schema.threads \
+        USING (thread_id) WHERE object_schema LIKE '%faults%' AND processlist_command = 'Sleep' \
+        AND processlist_user <> 'vt_admin' ORDER BY RAND() LIMIT 1";
+    let (overview, mut count) = (cluster.overview().await?, 0);
+    let servers = overview.agents().map(|it| cluster.admin(&it.name, "mysql"));
+    for server in servers.collect::<Result<Vec<_>, _>>()?.iter().cycle() {
+        if is_over.load(Ordering::Relaxed) {
+            break;
+        }
+        let end_one = async {
+            let mut admin = Conn::new(server.clone()).await.ok()?;
+            let id: u64 = admin.query_first(IDLE_HOLDER).await.ok()??;
+            admin.query_drop(format!("KILL {id}")).await.ok()
+        };
+        // The server may be down or frozen.
+        count += usize::from(timeout(PAUSE / 8, end_one).await == Ok(Some(())));
+        sleep(Duration::from_millis(25)).await;
+    }
+    println!("{count} connections ended");
     Ok(())
 }
 

@@ -7,6 +7,7 @@ mod duplicate_key;
 mod exists;
 mod find_first;
 mod found_rows;
+mod ignore;
 mod insert;
 mod insert_in_shards;
 mod insert_select;
@@ -87,6 +88,7 @@ pub const PASSES: &[Pass] = &[
     pass("insert_rows", Values(insert::by_rows)),
 
     pass("lock_first", Change(lock_first::run)).with(&[Outermost, Optional]),
+    pass("ignore", Change(ignore::run)).with(&[Outermost]),
     pass("follow_ids", Change(sequence::follow_update)),
     pass("change_keys", Change(keys_of_change::run)).with(&[Once]),
     pass("reference_rows", Change(reference_tables::by_key)).with(&[Once]),

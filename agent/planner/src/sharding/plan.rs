@@ -17,7 +17,7 @@ pub mod types;
 use vt_sql::splice::Text;
 
 use self::entries::Entries;
-use self::key_steps::{Cascade, UniqueCheck};
+use self::key_steps::{Cascade, SkippableRow, UniqueCheck};
 use self::merged::Merged;
 use self::moves::MovingRows;
 use self::query::Query;
@@ -239,6 +239,8 @@ pub enum StepKind {
     Part(Part),
     /// A statement to plan like a client's, after the earlier steps. It may name keyspaces that the client's does not.
     Statement(Vec<u8>),
+    /// Like `Statement`, but a row that breaks a key is undone and skipped.
+    Skippable(Box<SkippableRow>),
     /// A statement on a consistent lookup's table, planned late and run in a transaction that commits first.
     Lookup(Vec<u8>),
     /// Lookup entries to delete after the commit: see [`super::Leftovers`].
@@ -264,6 +266,8 @@ pub enum StepKind {
     Cascade(Cascade),
     /// Fail with this error if the query returns a row.
     Forbid(Box<(Query, Refusal)>),
+    /// Run this query only for its locks.
+    Lock(Box<Query>),
     Fail(Refusal),
     /// Report this error as a warning, as MySQL does for a row that IGNORE skips.
     Warn(Refusal),

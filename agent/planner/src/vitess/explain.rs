@@ -70,6 +70,7 @@ fn route(sql: &[u8], plan: &Plan, sets: &dyn Fn(usize) -> String) -> Operator {
             let step = |kind: &StepKind| match kind {
                 StepKind::Part(part) => own(part),
                 StepKind::Statement(sql) => asking("Statement", sql),
+                StepKind::Skippable(it) => asking("StatementOrSkip", &it.strict),
                 StepKind::Lookup(sql) => asking("LookupAhead", sql),
                 StepKind::Leave(it) => asking("DeleteAfterCommit", it.vindex.as_bytes()),
                 StepKind::TakeOver { old: it, .. } => asking("TakeOver", it.vindex.as_bytes()),
@@ -81,6 +82,7 @@ fn route(sql: &[u8], plan: &Plan, sets: &dyn Fn(usize) -> String) -> Operator {
                 },
                 StepKind::Cascade(it) => asking("Cascade", &it.sql),
                 StepKind::Forbid(it) => asking("CheckChildren", &it.0.sql),
+                StepKind::Lock(it) => asking("LockChildren", &it.sql),
                 StepKind::Fail(error) => asking("Fail", error.to_string().as_bytes()),
                 StepKind::Warn(error) => asking("Warn", error.to_string().as_bytes()),
                 StepKind::RaiseSequence { sequence, .. } => {

@@ -13,7 +13,7 @@ use super::reads::{awaited, has_own_writes, may_go_to_primary};
 use super::relay::given_up;
 use super::retry::{Retries, must_slow_down, slow_down, wait};
 use super::route::{Resolution, resolve};
-use super::settle::{keep_if_whole, release_diagnostics, survive_loss};
+use super::settle::{keep_if_whole, put_back_unbound, release_diagnostics, survive_loss};
 use super::{Request, Worker};
 use crate::error::RouterError;
 use crate::pool::CheckoutError;
@@ -233,7 +233,7 @@ pub(super) fn lacks_insert_id(
 async fn keep_lease(
     worker: &Worker,
     state: &mut State,
-    mut lease: Lease,
+    lease: Lease,
     resolution: &Resolution,
     request: &Request,
 ) -> Result<Kept, RouterError> {
@@ -287,9 +287,7 @@ async fn keep_lease(
         // Dropping the lease closes the connection, so session state that only it held is lost.
         return Ok(Kept::No);
     }
-    // Reset the connection, so that no other session can read this session's warnings.
-    lease.connection.needs_reset |= state.pins.diagnostics;
-    worker.pool.put_back(&lease.place.bucket, lease.connection);
+    put_back_unbound(worker, state, lease);
     Ok(Kept::No)
 }
 

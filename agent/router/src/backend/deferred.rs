@@ -31,7 +31,11 @@ pub(super) fn defer(
     if !is_fit || connection.channel.is_disturbed() {
         return None;
     }
-    connection.deferred.statements.push(sql.to_vec());
+    // A statement may set a savepoint for each of its rows, and leave this connection unused.
+    let statements = &mut connection.deferred.statements;
+    if begins || !statements.iter().any(|it| it == sql) {
+        statements.push(sql.to_vec());
+    }
     connection.deferred.begins |= begins;
     Some(Summary {
         status,

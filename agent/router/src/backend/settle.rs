@@ -6,6 +6,7 @@ use std::rc::Rc;
 
 use vt_sql::{Kind, Traits};
 use vt_wire::ServerStatus;
+use vt_wire::error_code::LOCK_DEADLOCK;
 use vt_wire::scanner::{Answer, Summary};
 
 use super::{Failure, PreparedUse, Request, Worker};
@@ -18,8 +19,27 @@ use crate::state::{Broken, Lease, State, TransactionEnd, Visibility, Xa};
 
 /// MySQL's ER_CANT_EXECUTE_IN_READ_ONLY_TRANSACTION.
 pub const READ_ONLY_TRANSACTION: u16 = 1792;
-/// A duplicate, a row with children, and a row without a parent.
-const BROKEN_KEYS: [u16; 3] = [1062, 1451, 1452];
+/// These come before a statement has locked its tables, and so before it begins a transaction: errors of rights, names,
+/// syntax and grouping, the router's refusals (1235), and a write in a read-only transaction.
+pub const EARLY_ERRORS: &[u16] = &[
+    1044,
+    1046,
+    1049,
+    1052,
+    1054,
+    1055,
+    1064,
+    1066,
+    1111,
+    1136,
+    1140,
+    1142,
+    1143,
+    1146,
+    1235,
+    1305,
+    READ_ONLY_TRANSACTION,
+];
 
 /// Handles a lost connection on which the statement did not run. Fails if a transaction or session state was lost.
 pub fn survive_loss(
@@ -141,9 +161,11 @@ pub fn settle(
     if let Some(code) = summary.error {
         state.may_have_ended = true;
         connection.note_error(code);
-        // An error has no status flags. Without autocommit, these leave a transaction open, with the locks of their checks.
-        if BROKEN_KEYS.contains(&code)
-            && !state.is_autocommit()
+        // An error has no status flags. Without autocommit, the statement has begun a transaction, which keeps its locks.
+        if !state.is_autocommit()
+            && !EARLY_ERRORS.contains(&code)
+            && code != LOCK_DEADLOCK
+            && request.visibility != Visibility::Nothing
             && !request
                 .traits
                 .intersects(Traits::IMPLICIT_COMMIT | Traits::MAY_COMMIT)
@@ -283,11 +305,21 @@ pub fn release_diagnostics(worker: &Worker, state: &mut State) {
     if state.is_bound() || state.pins.xa != Xa::None {
         return;
     }
-    if let Some(mut lease) = state.lease.take() {
+    if let Some(lease) = state.lease.take() {
+        put_back_unbound(worker, state, lease);
         state.pins.diagnostics = false;
-        lease.connection.needs_reset = true;
-        worker.pool.put_back(&lease.place.bucket, lease.connection);
     }
+}
+
+/// Gives up a connection on which the session has at most left its last warnings, which no other session may read.
+pub fn put_back_unbound(worker: &Worker, state: &mut State, mut lease: Lease) {
+    if state.may_have_ended && !state.is_autocommit() {
+        // Even an early error leaves metadata locks, which must not wait in the pool for the connection's next use.
+        state.lease = Some(lease);
+        return release(worker, state);
+    }
+    lease.connection.needs_reset |= state.pins.diagnostics;
+    worker.pool.put_back(&lease.place.bucket, lease.connection);
 }
 
 /// Releases the session's connection. It is reset in the background, and then returned to the pool.

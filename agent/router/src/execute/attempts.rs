@@ -12,7 +12,6 @@ use crate::backend::Failure;
 use crate::backend::settle::has_unread_insert_id;
 use crate::catalog::StatementCatalog;
 use crate::error::{RouterError, TRANSACTION_LOST};
-use crate::transaction::Restart;
 
 /// The most attempts after the first. The last one takes locks with which no other session can get in between.
 const REPEATS_MAX: u8 = 2;
@@ -86,11 +85,27 @@ impl Attempts<'_, '_> {
                 Err(Failure::AnswerAfterPart(error, next)) if *next == sequence => error,
                 _ => return reply,
             };
+            let has_lost_deadlock = self
+                .rolls_back_after_deadlock(error, repeats > 0 && restart.is_some())
+                .await;
             if repeats > 0
+                && self.executor.state.broken.is_none()
                 && (reply.as_ref().is_err_and(has_raced)
-                    || is_upsert && error.code() == DUPLICATE_ENTRY
-                    || self.recovers_from_deadlock(error, restart.as_ref()).await?)
+                    || is_upsert && error.code() == DUPLICATE_ENTRY)
             {
+                repeats -= 1;
+            } else if let Some(restart) = restart
+                .as_ref()
+                .filter(|_| has_lost_deadlock && repeats > 0)
+            {
+                // It was the first of its transaction. Its steps take their locks in another order than one server would.
+                let Executor {
+                    worker,
+                    state,
+                    transaction,
+                    ..
+                } = self.executor;
+                Box::pin(transaction.begin_again(worker, state, restart)).await?;
                 repeats -= 1;
             } else if !(was_implicit
                 && error.code() == TRANSACTION_LOST
@@ -98,8 +113,7 @@ impl Attempts<'_, '_> {
             {
                 return reply;
             }
-            // The statement's timer ended with the transaction, so the retry needs a new one.
-            self.executor.context.limits = None;
+            self.executor.state.resume_timer();
         }
     }
 
@@ -119,30 +133,26 @@ impl Attempts<'_, '_> {
         }
     }
 
-    /// Whether the statement lost a deadlock, and can run again because it was the first of its transaction. Its steps take
-    /// their locks in another order than one server would, and lock more gaps.
-    async fn recovers_from_deadlock(
-        &mut self,
-        error: &RouterError,
-        restart: Option<&Restart>,
-    ) -> Result<bool, Failure> {
+    /// Returns whether the statement has lost a deadlock, and then leaves nothing of its transaction. No server has rolled
+    /// that back if the victim was one of the router's own connections. Unless the statement `may_repeat`, a victim of
+    /// the coordinator is left to the session, which tells the client.
+    async fn rolls_back_after_deadlock(&mut self, error: &RouterError, may_repeat: bool) -> bool {
         let Executor {
             worker,
             state,
             transaction,
             ..
         } = self.executor;
-        let Some(restart) = restart else {
-            return Ok(false);
-        };
-        let is_victim = error.code() == QUERY_INTERRUPTED && state.process.report_deadlock();
-        if is_victim && state.process.take_reported_deadlock() {
+        let is_chosen =
+            may_repeat && error.code() == QUERY_INTERRUPTED && state.process.report_deadlock();
+        if is_chosen {
+            state.process.take_reported_deadlock();
+            worker.metrics.deadlocks.inc();
+        }
+        let has_lost = is_chosen || error.code() == LOCK_DEADLOCK;
+        if has_lost {
             Box::pin(transaction.roll_back_victim(worker, state)).await;
         }
-        let has_lost = is_victim || error.code() == LOCK_DEADLOCK;
-        if has_lost {
-            Box::pin(transaction.begin_again(worker, state, restart)).await?;
-        }
-        Ok(has_lost)
+        has_lost
     }
 }

@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use vt_planner::sharding::{Merged, Page, Part, Refusal, ShortPage};
+use vt_planner::sharding::{Isolation, Merged, Page, Part, Refusal, ShortPage};
 use vt_wire::packet::put_packet;
 use vt_wire::reader::put_lenenc;
 use vt_wire::response::read_column_count;
@@ -39,7 +39,7 @@ struct Merge<'a> {
     /// The sequence id of the next packet to the client.
     sequence: u8,
     out: Vec<u8>,
-    /// Nothing has gone to the client yet, so the page can still be planned in another way.
+    /// Nothing has gone to the client yet, so the query can still be planned in another way, or run again.
     is_held: bool,
     /// The rows must be held until it is known that none has changed shards meanwhile.
     is_watched: bool,
@@ -108,6 +108,14 @@ impl RowSender<'_, '_> {
             count: rows_max,
         };
         let is_watched = self.executor.context.is_watching() && self.executor.context.repeats > 0;
+        let Executor {
+            context,
+            transaction,
+            state,
+            ..
+        } = &self.executor;
+        let locks = !context.only_reads || transaction.isolation(state) == Isolation::Serializable;
+        let may_lose_deadlock = locks && context.repeats > 0;
         let mut merge = Merge {
             order,
             capabilities: self.executor.state.shared_capabilities(),
@@ -119,7 +127,7 @@ impl RowSender<'_, '_> {
             page: order.and_then(|it| it.page).unwrap_or(unpaged),
             sequence: self.sequence,
             out: Vec::new(),
-            is_held: order.is_some_and(|it| it.page.is_some()) || is_watched,
+            is_held: order.is_some_and(|it| it.page.is_some()) || may_lose_deadlock,
             is_watched,
             has_zero_date: false,
             short_page: order.and_then(Merged::short_page),

@@ -9,6 +9,7 @@ use vt_planner::sharding::{
 };
 use vt_proto::row_moves::MoveCounter;
 use vt_sql::{LexOptions, syntax::Modes};
+use vt_wire::Capabilities;
 use vt_wire::result_set::{TextResult, parse_row};
 use vt_wire::scanner::Summary;
 
@@ -354,6 +355,23 @@ impl Servers for Executor<'_> {
 
     async fn begin_snapshot(&mut self, first: Option<&Part>) -> Result<(), Failure> {
         Box::pin(self.open_snapshot(first)).await
+    }
+
+    async fn or_nothing(
+        &mut self,
+        depth: u8,
+        write: impl AsyncFnOnce(&mut Self) -> Result<Changes, Failure>,
+    ) -> Result<Changes, Failure> {
+        let done = self
+            .after_savepoint(&format!("`vitrail row {depth}`"), write)
+            .await;
+        // The statement goes on.
+        self.state.resume_timer();
+        done
+    }
+
+    fn counts_matched_rows(&self) -> bool {
+        self.state.has_capability(Capabilities::FOUND_ROWS)
     }
 
     fn is_autocommit(&self) -> bool {

@@ -231,14 +231,26 @@ impl Executor<'_> {
             .await
     }
 
-    /// Runs `write` in the client's transaction, and rolls back to a savepoint if it fails.
+    /// Runs a statement's `write` in the open transaction, and undoes it if it fails.
     pub(super) async fn undone_on_failure(
         &mut self,
         write: impl AsyncFnOnce(&mut Self) -> Result<Changes, Failure>,
     ) -> Result<Changes, Failure> {
+        let done = self.after_savepoint(SAVEPOINT, write).await;
+        self.transaction.after_statement(self.state);
+        done
+    }
+
+    /// Rolls back to a savepoint of this name if `write` fails. If the transaction does not survive, the error says that
+    /// instead, so that no caller goes on without it.
+    pub(super) async fn after_savepoint(
+        &mut self,
+        name: &str,
+        write: impl AsyncFnOnce(&mut Self) -> Result<Changes, Failure>,
+    ) -> Result<Changes, Failure> {
         (self.transaction.before_savepoint(self.worker, self.state)).await?;
-        // This replaces the previous statement's savepoint, so none ever needs to be released.
-        self.own_savepoint("SAVEPOINT", Savepoint::BeforeStatement)
+        // This replaces the previous savepoint of that name, so none ever needs to be released.
+        self.own_savepoint(format!("SAVEPOINT {name}"), Savepoint::BeforeStatement)
             .await?;
         let before = self.transaction.before_statement();
         let done = write(self).await;
@@ -247,17 +259,21 @@ impl Executor<'_> {
             let is_deadlock =
                 matches!(failure, Failure::Answer(error) if error.code() == LOCK_DEADLOCK);
             if !is_deadlock && self.state.is_in_transaction() {
-                let undone = self.own_savepoint("ROLLBACK TO", Savepoint::RollBack).await;
+                let undone = self
+                    .own_savepoint(format!("ROLLBACK TO {name}"), Savepoint::RollBack)
+                    .await;
                 self.transaction
                     .after_undo(self.worker, self.state, before, undone.is_ok());
             }
         }
-        self.transaction.after_statement(self.state);
-        done
+        match (done, self.state.broken_error()) {
+            (Err(Failure::Answer(_)), Some(lost)) => Err(lost.into()),
+            (done, _) => done,
+        }
     }
 
-    async fn own_savepoint(&mut self, words: &str, what: Savepoint) -> Result<(), Failure> {
-        let statement = self.here(format!("{words} {SAVEPOINT}"));
+    async fn own_savepoint(&mut self, sql: String, what: Savepoint) -> Result<(), Failure> {
+        let statement = self.here(sql);
         if what == Savepoint::BeforeStatement {
             self.require_with_next(&statement).await?;
         } else {

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::task::JoinHandle;
+use tokio::time::{Instant, sleep};
 
 use super::State;
 use crate::error::RouterError;
@@ -14,20 +15,31 @@ use crate::observe::processlist::Process;
 pub struct Timer {
     task: JoinHandle<()>,
     process: Arc<Process>,
+    started: Instant,
+    limit: (u64, &'static str),
 }
 
 impl Timer {
     /// `limit` is in milliseconds, with the name of its setting for the error.
     #[must_use]
     pub fn start(process: &Arc<Process>, limit: (u64, &'static str)) -> Self {
+        Self::since(Instant::now(), process, limit)
+    }
+
+    fn since(started: Instant, process: &Arc<Process>, limit: (u64, &'static str)) -> Self {
         let interrupted = Arc::clone(process);
         let task = tokio::task::spawn_local(async move {
-            tokio::time::sleep(Duration::from_millis(limit.0)).await;
+            sleep(Duration::from_millis(limit.0).saturating_sub(started.elapsed())).await;
             let (limit_ms, setting) = limit;
             interrupted.stop(RouterError::StatementTooLong { limit_ms, setting });
         });
         let process = Arc::clone(process);
-        Self { task, process }
+        Self {
+            task,
+            process,
+            started,
+            limit,
+        }
     }
 }
 
@@ -54,5 +66,11 @@ impl State {
         }
         self.work.spare_statement();
         self.process.go_on();
+    }
+
+    /// Undoes that for a statement that runs again, with the time that it has left.
+    pub fn resume_timer(&mut self) {
+        let stopped = self.timer.take().map(|it| (it.started, it.limit));
+        self.timer = stopped.map(|it| Box::new(Timer::since(it.0, &self.process, it.1)));
     }
 }

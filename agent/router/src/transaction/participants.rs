@@ -13,12 +13,12 @@ use vt_wire::ServerStatus;
 use vt_wire::error_code::{self, ErrorCode};
 use vt_wire::scanner::Summary;
 
+use super::Transaction;
 use super::branches::commit_alone;
 use super::branches::run_step;
 use super::parallel::finish;
 use super::pending::Effect;
 use super::savepoints::ON_JOINING;
-use super::{ROLLBACK, Transaction};
 use crate::backend::own_account::WITHOUT_INTERNAL_TABLE;
 use crate::backend::sink::Sink;
 use crate::backend::{Failure, PreparedUse, Request, Target, Worker, internal, settle, single};
@@ -237,9 +237,7 @@ impl Transaction {
         if own.broken.is_some() {
             self.release_others(worker);
         } else if error == Some(error_code::LOCK_DEADLOCK) {
-            // Ignore a failed ROLLBACK: the connection is then lost, which also ends the transaction.
-            let _ = internal::run_here(worker, own, ROLLBACK.as_bytes()).await;
-            self.roll_back_others(worker, None).await;
+            self.roll_back_victim(worker, own).await;
         }
     }
 

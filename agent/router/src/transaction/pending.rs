@@ -11,16 +11,10 @@ use vt_wire::error_code::ErrorCode;
 use super::characteristics::{ISOLATION, READ_ONLY, sets_access, sets_level};
 use super::{COMMIT, Transaction};
 use crate::analysis::statements_with_text;
+use crate::backend::settle::EARLY_ERRORS;
 use crate::backend::user_variable::read_variable;
 use crate::backend::{Failure, Request, Worker, internal};
 use crate::state::{PREPARE_TEXT_OFFSET, State};
-
-/// These come before a statement has locked its tables, so the SET TRANSACTION stays pending: errors of rights, names,
-/// syntax and grouping, the router's refusals (1235), and a write in a read-only transaction (1792).
-const EARLY_ERRORS: &[ErrorCode] = &[
-    1044, 1046, 1049, 1052, 1054, 1055, 1064, 1066, 1111, 1136, 1140, 1142, 1143, 1146, 1235, 1305,
-    1792,
-];
 
 /// What a client's statement does to a pending SET TRANSACTION.
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

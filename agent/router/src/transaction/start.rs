@@ -168,14 +168,13 @@ impl Transaction {
         Some(Restart { statements, target })
     }
 
-    /// Call when the transaction has lost a deadlock.
+    /// Call after the rollback. START TRANSACTION would commit whatever is still open.
     pub async fn begin_again(
         &mut self,
         worker: &Worker,
         own: &mut State,
         restart: &Restart,
     ) -> Result<(), Failure> {
-        self.roll_back_others(worker, None).await;
         for sql in &restart.statements {
             internal::run_at(worker, own, sql, restart.target.clone()).await?;
             self.start.begun_at = Some(own.answered);

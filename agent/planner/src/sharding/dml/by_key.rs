@@ -35,6 +35,8 @@ pub struct Change<'s, 'a> {
     assigned: Vec<(Vec<u8>, NodeId)>,
     /// The indexes in `assigned` of the values that the locking query computes.
     asked: Vec<usize>,
+    /// Whether the statements by key have IGNORE.
+    pub ignores: bool,
 }
 
 /// A row that the statement changes, as literals.
@@ -109,6 +111,7 @@ impl<'s, 'a> Change<'s, 'a> {
             identity,
             assigned,
             asked,
+            ignores: statement.ignores(),
         };
         if !is_joined && !change.asked.is_empty() {
             change.check_order()?;
@@ -450,6 +453,11 @@ impl<'s, 'a> Change<'s, 'a> {
         Ok(batches.into_iter().map(|rows| self.text(&rows)))
     }
 
+    /// Like `by_key`, with one statement for each row, in their order.
+    pub fn each_by_key(&self, rows: &[MatchedRow<'_>]) -> impl Iterator<Item = Vec<u8>> {
+        rows.iter().map(|it| self.text(&[it]))
+    }
+
     /// Whether the statement may assign a column of a unique key, so that its rows may conflict with each other.
     fn sets_unique(&self) -> Result<bool, Refusal> {
         let keys = &table::keys(self.statement, self.used)?.unique;
@@ -497,11 +505,11 @@ impl<'s, 'a> Change<'s, 'a> {
         let root = tree.root();
         let name = qualified(self.used.keyspace.name, &self.used.name);
         let condition = self.condition(rows);
-        let verb: &[u8] = match tree.kind(root) {
-            NodeKind::Delete { ignore: true } => b"DELETE IGNORE FROM ",
-            NodeKind::Delete { .. } => b"DELETE FROM ",
-            NodeKind::Update { ignore: true } => b"UPDATE IGNORE ",
-            _ => b"UPDATE ",
+        let verb: &[u8] = match (self.is_delete(), self.ignores) {
+            (true, true) => b"DELETE IGNORE FROM ",
+            (true, false) => b"DELETE FROM ",
+            (false, true) => b"UPDATE IGNORE ",
+            (false, false) => b"UPDATE ",
         };
         if self.is_delete() {
             return [verb, &name, b" WHERE ", &condition].concat();

@@ -14,6 +14,7 @@ use super::insert_rows::InsertRows;
 use super::stored_value;
 use crate::sharding::catalog::column::{Column, ColumnKind};
 use crate::sharding::context::Statement;
+use crate::sharding::plan::{StepKind, key_steps::SkippableRow};
 use crate::sharding::refusal::{Refusal, construct};
 use crate::sharding::table;
 
@@ -83,7 +84,7 @@ impl<'i, 's, 'a> UpsertUpdate<'i, 's, 'a> {
     }
 
     /// The UPDATE of the row that meets `condition`.
-    pub fn sql(&self, given: &InsertRows<'_>, condition: &[u8]) -> Result<Vec<u8>, Refusal> {
+    pub fn step(&self, given: &InsertRows<'_>, condition: &[u8]) -> Result<StepKind, Refusal> {
         let (insert, changes) = (self.insert, self.changes);
         let (statement, tree) = (insert.statement, insert.statement.tree);
         let root = tree.root();
@@ -105,7 +106,6 @@ impl<'i, 's, 'a> UpsertUpdate<'i, 's, 'a> {
         let alias = quoted(&insert.table.name);
         let changes = splices.apply(statement.sql).bytes;
         let text = [
-            b"UPDATE ",
             &table[..],
             b" AS ",
             &alias,
@@ -114,7 +114,13 @@ impl<'i, 's, 'a> UpsertUpdate<'i, 's, 'a> {
             b" WHERE ",
             condition,
         ];
-        Ok(text.concat())
+        let [strict, lenient] =
+            ["UPDATE ", "UPDATE IGNORE "].map(|it| [it.as_bytes(), &text.concat()].concat());
+        Ok(if insert.ignores() {
+            StepKind::Skippable(Box::new(SkippableRow::new(strict, Some(&lenient))))
+        } else {
+            StepKind::Statement(strict)
+        })
     }
 
     fn value(&self, given: &InsertRows<'_>, reference: &Reference) -> Result<Vec<u8>, Refusal> {

@@ -114,31 +114,33 @@ fn children_of(child: &KeyedTable<'_, '_>, key: &ForeignKey, lost: &[LostValues]
     }
 }
 
-/// A step that fails if a row matches. It is a locking read, which waits for a child that is not committed yet.
-fn forbid(child: &KeyedTable<'_, '_>, filter: &[u8], refusal: Refusal) -> StepKind {
+/// A locking read of the matching rows, which waits for a child that is not committed yet.
+fn locking(child: &KeyedTable<'_, '_>, item: &str, filter: &[u8], lock: &str) -> Query {
+    let (select, lock) = (format!("SELECT {item} FROM "), format!(" FOR {lock}"));
     let sql = [
-        b"SELECT 1 FROM ",
-        &child.path()[..],
+        select.as_bytes(),
+        &child.path(),
         b" WHERE ",
         filter,
-        b" FOR SHARE",
+        lock.as_bytes(),
     ];
-    let mut query = Query::new(
+    Query::new(
         sql.concat(),
-        vec![Item::Stored("1".to_owned(), Form::Number)],
-    );
+        vec![Item::Stored(item.to_owned(), Form::Number)],
+    )
+}
+
+/// A step that fails if a row matches.
+fn forbid(child: &KeyedTable<'_, '_>, filter: &[u8], refusal: Refusal) -> StepKind {
+    let mut query = locking(child, "1", filter, "SHARE");
     query.rows_max = 0;
     StepKind::Forbid(Box::new((query, refusal)))
 }
 
-/// A step that only locks the matching rows. Below REPEATABLE READ, an UPDATE may pass over a new child whose transaction has
-/// let go of the parent, but has not yet committed on this replica set.
+/// Below REPEATABLE READ, an UPDATE may pass over a new child whose transaction has let go of the parent, but has not yet
+/// committed on this replica set.
 fn wait_for(child: &KeyedTable<'_, '_>, filter: &[u8]) -> StepKind {
-    forbid(
-        child,
-        &[filter, b" HAVING COUNT(*) < 0"].concat(),
-        Refusal::Confused,
-    )
+    StepKind::Lock(Box::new(locking(child, "COUNT(*)", filter, "UPDATE")))
 }
 
 /// The statement that deletes the children, or sets their key to `values`, or else to NULL.

@@ -11,9 +11,8 @@ use vt_sql::{
 
 use super::new_rows::{NewRow, NewRows, Stored, exact};
 use crate::sharding::catalog::Shard;
-use crate::sharding::catalog::column::{Column, ColumnKind};
+use crate::sharding::catalog::column::Column;
 use crate::sharding::catalog::keys::UniqueKey;
-use crate::sharding::context::Statement;
 use crate::sharding::limits::KEYS_PER_STATEMENT;
 use crate::sharding::plan::key_steps::{KeyValues, UniqueCheck, UniqueSearch};
 use crate::sharding::plan::moves::MovingRows;
@@ -257,25 +256,4 @@ pub fn may_be_elsewhere(new: &NewRows<'_, '_>, key: &UniqueKey) -> Result<bool, 
         }
     }
     Ok(false)
-}
-
-/// The error that the check would give, if another shard has one of its values even before the write.
-pub fn present_duplicate(
-    statement: &Statement<'_>,
-    check: &UniqueCheck,
-) -> Result<Option<Refusal>, Refusal> {
-    let found = statement
-        .questions
-        .rows(check.search.query(&check.rows, " FOR SHARE"))?;
-    let bytes = |it: &Vec<u8>| match stored_literal(it, statement.options, ColumnKind::Binary) {
-        Key::Text(bytes) => Some(bytes.into_owned()),
-        _ => None,
-    };
-    Ok(found.first().map(|row| {
-        check.search.duplicate(
-            &Vec::from_iter(row.iter().map(bytes)),
-            &check.rows,
-            statement.options,
-        )
-    }))
 }

@@ -137,8 +137,8 @@ pub fn conflicts(insert: &Insert<'_, '_>, given: &mut InsertRows<'_>) -> PassRes
             statement.questions.must_insert.set(true);
         }
         // Without a gap lock, a row can still arrive. Its shard must not replace or update that one alone.
-        let may_arrive =
-            statement.catalog.isolation() == Isolation::ReadCommitted && !insert.ignores();
+        let may_arrive = statement.catalog.isolation() == Isolation::ReadCommitted
+            && kind(insert) != Kind::Yields;
         given.duplicates = if is_optimistic || may_arrive {
             Duplicates::NoneSoFar
         } else {
@@ -241,8 +241,7 @@ fn update_conflict(
     if !computed.is_empty() {
         return rewritten(computed_values::with_literals(insert, given, &computed)?);
     }
-    let text = update.sql(given, &conflicts.condition(insert))?;
-    let mut step = WriteStep::new(StepKind::Statement(text), true);
+    let mut step = WriteStep::new(update.step(given, &conflicts.condition(insert))?, true);
     step.twice = true;
     step.insert_id = conflicts.id(insert);
     let trial = trial(insert, conflicts, changes, has_triggers)?;

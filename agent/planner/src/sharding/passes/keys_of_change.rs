@@ -13,7 +13,7 @@ use crate::sharding::keys::new_rows::{NewRow, NewRows, Stored, exact};
 use crate::sharding::keys::related::KeyedTable;
 use crate::sharding::keys::{parents, unique};
 use crate::sharding::plan::{Route, StepKind, WriteStep};
-use crate::sharding::refusal::{Refusal, construct};
+use crate::sharding::refusal::Refusal;
 use crate::sharding::sql::key_checks;
 use crate::sharding::table::{RoutedTable, changed, only_changed, shard_of};
 
@@ -50,16 +50,9 @@ pub fn run(statement: &Statement<'_>, all: &[RoutedTable<'_>]) -> PassResult {
     let last = [write.checks(&duties)?, steps.clone()].concat();
     let is_update = event != Event::Delete;
     let has_own_parents = duties.parents.iter().any(|it| it.child == it.parent);
-    let ignores = statement.ignores();
-    // One row's new value may be another's old one, or its parent. With IGNORE, each row may be skipped.
-    if rows.len() > 1
-        && (ignores && !last.is_empty() || is_update && (!steps.is_empty() || has_own_parents))
-    {
-        let each = rows.chunks(1).map(|it| change.by_key(it));
-        return later(
-            statement,
-            each.collect::<Result<Vec<_>, _>>()?.into_iter().flatten(),
-        );
+    // One row's new value may be another's old one, or its parent.
+    if rows.len() > 1 && is_update && (!steps.is_empty() || has_own_parents) {
+        return later(statement, change.each_by_key(&rows));
     }
     let texts = statement.allowance.collect(change.by_key(&rows)?)?;
     let asks_again = used.is_copied
@@ -71,46 +64,7 @@ pub fn run(statement: &Statement<'_>, all: &[RoutedTable<'_>]) -> PassResult {
     if duties.cascades && !(is_update && steps.is_empty()) {
         take_over(&table, &event)?;
     }
-    if let Some(error) = first_error(statement, &last, ignores)? {
-        return planned(Route::Steps(vec![WriteStep::new(
-            StepKind::Warn(error),
-            false,
-        )]));
-    }
     nested_writes(statement, Vec::new(), texts, last)
-}
-
-/// With IGNORE, MySQL skips a row that would break a key. So the checks of one row are also made before it is changed.
-fn first_error(
-    statement: &Statement<'_>,
-    steps: &[WriteStep],
-    ignores: bool,
-) -> Result<Option<Refusal>, Refusal> {
-    for step in steps.iter().filter(|_| ignores) {
-        match &step.what {
-            StepKind::Fail(error @ (Refusal::NoParent(_) | Refusal::HasChildren(_))) => {
-                return Ok(Some(error.clone()));
-            }
-            StepKind::Forbid(it)
-                if matches!(it.1, Refusal::HasChildren(_))
-                    && !statement.questions.rows(it.0.clone())?.is_empty() =>
-            {
-                return Ok(Some(it.1.clone()));
-            }
-            StepKind::Unique(check) if !check.rows.is_empty() => {
-                if let Some(error) = unique::present_duplicate(statement, check)? {
-                    return Ok(Some(error));
-                }
-            }
-            StepKind::Cascade(_) => {
-                return construct(
-                    "UPDATE IGNORE or DELETE IGNORE with a cascade that the router must run; remove IGNORE",
-                );
-            }
-            _ => {}
-        }
-    }
-    Ok(None)
 }
 
 /// Plans the statements only when their turn comes, so that each sees the effects of the earlier ones.

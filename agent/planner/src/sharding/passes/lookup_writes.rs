@@ -97,14 +97,6 @@ pub fn run(statement: &Statement<'_>, all: &[RoutedTable<'_>]) -> PassResult {
     let Some(vschema) = used.table else {
         return construct("a lookup vindex on a table that is not sharded");
     };
-    if let NodeKind::Update { ignore: true } | NodeKind::Delete { ignore: true } = statement.kind()
-    {
-        // With IGNORE, a lookup entry could change although its row is skipped.
-        return construct(format!(
-            "UPDATE IGNORE or DELETE IGNORE on table {}, which owns lookup vindexes; remove IGNORE",
-            String::from_utf8_lossy(&used.name)
-        ));
-    }
     let mut columns: Vec<String> = Vec::new();
     for column in vschema
         .owned_lookups()

@@ -140,7 +140,7 @@ fn check_table(statement: &Statement<'_>, used: &RoutedTable<'_>) -> Result<(), 
     let primary = used.sharding_columns();
     if matches!(statement.kind(), NodeKind::Update { ignore: true, .. }) {
         return construct(format!(
-            "an UPDATE IGNORE of {} that would move rows of {name} to other shards; remove IGNORE",
+            "an UPDATE IGNORE of {} that would move a row of {name} to another shard, and has a value that does not fit its column; correct that value",
             primary.join(", ")
         ));
     }

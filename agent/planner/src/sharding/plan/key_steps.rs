@@ -31,6 +31,29 @@ pub struct UniqueCheck {
     pub arrivals: MovingRows,
 }
 
+/// The write of one row of a statement with IGNORE.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct SkippableRow {
+    /// Without IGNORE, so that it fails as a whole.
+    pub strict: Vec<u8>,
+    /// For an UPDATE, the same with IGNORE, in case a value has to be adjusted.
+    pub lenient: Option<Vec<u8>>,
+}
+
+impl SkippableRow {
+    /// Keeps the lenient statement from being split into rows again.
+    const MARK: &'static [u8] = b"/* one row */ ";
+
+    pub(crate) fn new(strict: Vec<u8>, lenient: Option<&[u8]>) -> Self {
+        let lenient = lenient.map(|it| [Self::MARK, it].concat());
+        SkippableRow { strict, lenient }
+    }
+
+    pub(crate) fn is_lenient(sql: &[u8]) -> bool {
+        sql.starts_with(Self::MARK)
+    }
+}
+
 /// A write to the children of rows that a statement has deleted or changed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Cascade {

@@ -177,6 +177,8 @@ fn show_step(step: &StepKind) -> String {
             )
         }
         StepKind::Cascade(it) => line("cascade: ", &it.sql),
+        StepKind::Skippable(it) => line("or skip: ", &it.strict),
+        StepKind::Lock(it) => line("lock: ", &it.sql),
         StepKind::Forbid(it) => line("forbid: ", &it.0.sql),
         StepKind::Fail(error) => format!("fail: {error}\n"),
         StepKind::Warn(error) => format!("warn: {error}\n"),
