@@ -132,7 +132,9 @@ pub fn credentials(
 pub fn of_local_cluster(cluster: &Cluster) -> anyhow::Result<Login> {
     let ca = cluster.operator_tls().map(|it| vt_tls::files::read(&it.ca));
     Ok(Login {
-        tls: RouterTls::Auto(ca.transpose()?),
+        tls: ca
+            .transpose()?
+            .map_or(RouterTls::Auto(None), RouterTls::Verify),
         ..read_client_file(&cluster.client_file())?
     })
 }

@@ -56,7 +56,6 @@ security_is_the_default() {
     --port=15306 --ssl-mode=DISABLED --get-server-public-key --execute='DO 1' 2>&1 | grep -c 3159)"
   same "the router's host has only the app password" "0 0 1" "$(for name in admin replication app; do
     on_host h4 cat /etc/vitrail/credentials.toml | grep -cFf "$dir/inventory/secrets/$name" || true; done | xargs)"
-  same "the playbook makes vtctl refuse routers of another CA" ca.pem "$(readlink "$dir/inventory/pki/issued/operator-admin/router-ca.pem")"
   same "vtctl verifies the routers, with and without a tablet" "7 7" "$(for host in h1 h4; do
     VT_PASSWORD=$(secret user_app) vtctl sql --router "$(address_of "$host"):15306" --user app -e 'SELECT 7 AS n' 2>&1 | tail -n 1; done | xargs)"
 }

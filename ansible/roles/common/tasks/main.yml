@@ -16,21 +16,6 @@
   ansible.builtin.command:
     argv: "{{ vitrail_pki_command + ['issue', 'operator', 'admin'] }}"
     creates: "{{ vitrail_pki }}/issued/operator-admin/certificate.pem"
-  register: operator_certificate
-
-# Without this file, vtctl only warns of a router that it cannot verify. An older cluster may have such routers.
-- name: Make vtctl verify the routers of a new cluster # noqa: no-handler
-  when:
-    - operator_certificate is changed and not ansible_check_mode and vitrail_is_new
-    - groups.agents | map('extract', hostvars) | selectattr('vitrail_router_settings', 'defined') | map(attribute='vitrail_router_settings')
-      | map('list') | flatten | intersect(['tls_certificate', 'tls_off']) | length == 0
-  run_once: true
-  delegate_to: localhost
-  become: false
-  ansible.builtin.file:
-    path: "{{ vitrail_pki }}/issued/operator-admin/router-ca.pem"
-    src: ca.pem
-    state: link
 
 - name: Stop a check of a host that is not set up
   when: ansible_check_mode and not vitrail_is_set_up

@@ -33,7 +33,7 @@ enum Mode {
 /// The flags of every command that logs in to a router.
 #[derive(Clone, Debug, Default, clap::Args)]
 pub struct RouterTlsArguments {
-    /// How to protect connections to routers [env: VT_ROUTER_TLS] [default: verify with --router-ca, otherwise auto]
+    /// How to protect connections to routers [env: VT_ROUTER_TLS] [default: verify if a CA is known, otherwise auto]
     #[arg(long, value_enum, value_name = "MODE")]
     router_tls: Option<Mode>,
     /// A PEM file with the CAs of the routers' certificates [env: VT_ROUTER_CA] [default: the coordinators' CA]
@@ -57,8 +57,8 @@ impl RouterTlsArguments {
         // Keep a CA file that is a dangling symlink, so that it causes an error instead of turning verification off.
         let beside = beside.filter(|it| it.symlink_metadata().is_ok());
         let chosen = named(self.router_ca.as_ref(), CA_ENV).or(beside);
-        let must_verify = mode.map_or(chosen.is_some(), |it| it == Mode::Verify);
         let ca = chosen.or(of_cluster).as_deref().map(read_ca).transpose()?;
+        let must_verify = mode.map_or(ca.is_some(), |it| it == Mode::Verify);
         match (must_verify, ca) {
             (false, ca) => Ok(RouterTls::Auto(ca)),
             (true, Some(ca)) => Ok(RouterTls::Verify(ca)),
