@@ -35,8 +35,10 @@ pub use replicas::Replicas;
 
 /// The name prefix of the table that marks an unfinished import. The dump's fingerprint follows it.
 const MARK: &str = "_vt_import_";
-/// MySQL's "already exists" errors for a table, column, key, primary or foreign key, routine, trigger, event or check.
-const EXISTS: [u16; 9] = [1050, 1060, 1061, 1068, 1304, 1359, 1537, 1826, 3822];
+/// MySQL's "already exists" errors for a table, routine, trigger or event.
+const EXISTS: [u16; 4] = [1050, 1304, 1359, 1537];
+/// The same for a column, key, primary or foreign key, or check. For a CREATE TABLE they mean that it has failed.
+const PART_EXISTS: [u16; 5] = [1060, 1061, 1068, 1826, 3822];
 
 /// MySQL's error codes for a syntax error, an unknown character set and an unknown collation.
 const UNREADABLE: [u16; 3] = [1064, 1115, 1273];
@@ -141,6 +143,13 @@ pub async fn check_syntax(link: &Link, survey: &mut Survey) {
     }
 }
 
+/// Whether the error says that what the definition creates is there already.
+fn exists(definition: &Definition, error: &anyhow::Error) -> bool {
+    let is_part = definition.thing == ObjectKind::Index;
+    server_error(error)
+        .is_some_and(|it| EXISTS.contains(&it.code) || is_part && PART_EXISTS.contains(&it.code))
+}
+
 impl Import<'_> {
     pub async fn run(mut self) -> anyhow::Result<()> {
         let mark = format!("{MARK}{}", self.survey.fingerprint());
@@ -185,7 +194,7 @@ impl Import<'_> {
             .repeat(&definition.settings, &definition.sql)
             .await
         {
-            Err(error) if server_error(&error).is_some_and(|it| EXISTS.contains(&it.code)) => {
+            Err(error) if exists(definition, &error) => {
                 if !self.present.is_resumed {
                     self.survey
                         .remark(Severity::Different, fit::skipped(definition, &error));

@@ -88,6 +88,7 @@ impl<'a> Rewrite<'a> {
         }
         ddl.options().for_each(|it| rewrite.option(it));
         rewrite.collations();
+        rewrite.constraint_names();
         rewrite
     }
 
@@ -182,6 +183,22 @@ impl<'a> Rewrite<'a> {
     }
 
     /// Replaces MariaDB's collations by MySQL's nearest in all COLLATE clauses, also in expressions and programs.
+    /// MariaDB numbers the unnamed constraints within each table, but MySQL needs names that differ in the whole schema.
+    fn constraint_names(&mut self) {
+        let words = self.ddl.words();
+        let keywords = words.positions().filter(|at| words.is(*at, "constraint"));
+        for at in keywords.filter(|_| self.made.thing <= ObjectKind::Index) {
+            let name = words.lowercase(at + 1);
+            let number = name.strip_prefix("constraint_").unwrap_or(&name);
+            if number.parse::<u16>().is_ok() {
+                self.edits.replace(words.items[at + 1].span, "");
+                self.made
+                    .differences
+                    .push("constraints that MariaDB has numbered get MySQL's names".to_owned());
+            }
+        }
+    }
+
     fn collations(&mut self) {
         let words = self.ddl.words();
         let clauses = words.positions().filter(|at| words.is(*at, "collate"));

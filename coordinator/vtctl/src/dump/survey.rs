@@ -27,6 +27,8 @@ pub struct Survey {
     /// The dump's definitions of tables, views and other objects, in the order in which they are created.
     pub definitions: Vec<Definition>,
     pub contents: BTreeMap<String, Contents>,
+    /// The tables whose rows are not loaded, because the router fills them.
+    pub filled_by_router: BTreeSet<String>,
     pub remarks: BTreeSet<Remark>,
     pub order: Order,
     databases: BTreeSet<String>,

@@ -33,6 +33,13 @@ pub struct Present {
     pub name_case: NameCase,
 }
 
+impl Present {
+    /// Whether the table keeps a definition that may not be the dump's.
+    pub(super) fn has_kept(&self, table: &str) -> bool {
+        !self.is_resumed && self.tables.contains_key(table)
+    }
+}
+
 /// These tables of the keyspace, and also every other spelling that the dump has for one of them.
 pub(super) fn with_dump_spellings(
     tables: Vec<String>,
@@ -92,6 +99,30 @@ pub fn check_spellings(survey: &mut Survey, case: Option<NameCase>) {
     survey.remark(severity, message);
 }
 
+/// The rows of an owner fill its lookup tables, so the dump's own rows for those would be duplicates.
+fn leave_out_lookups(survey: &mut Survey, keyspace: &str, vschema: &CompiledKeyspace) {
+    let owners = survey
+        .contents
+        .keys()
+        .filter_map(|it| vschema.table(it.as_bytes()));
+    let lookups = owners
+        .flat_map(|it| it.owned_lookups())
+        .map(|it| &it.1.table);
+    let own = lookups.filter_map(|name| match name.split_once('.') {
+        Some((there, table)) => (there == keyspace).then_some(table),
+        None => Some(name),
+    });
+    for table in Vec::from_iter(own.map(str::to_owned)) {
+        if survey.contents.remove(&table).is_some() {
+            let message = format!(
+                "table {table} is a lookup: it gets its rows from those of its owner, not from the dump"
+            );
+            survey.remark(Severity::Different, message);
+            survey.filled_by_router.insert(table);
+        }
+    }
+}
+
 /// Checks the dump against the keyspace: adds remarks to `survey`, and removes the definitions that cannot be imported.
 pub fn judge(
     survey: &mut Survey,
@@ -100,6 +131,9 @@ pub fn judge(
     present: &Present,
 ) {
     check_spellings(survey, Some(present.name_case));
+    vschema
+        .into_iter()
+        .for_each(|it| leave_out_lookups(survey, keyspace, it));
     let mut defined = BTreeMap::new();
     for definition in std::mem::take(&mut survey.definitions) {
         let what = format!("{} {}", definition.thing.word(), definition.name);

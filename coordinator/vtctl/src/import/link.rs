@@ -6,7 +6,7 @@ use anyhow::Context as _;
 use mysql_async::{Conn, Row, ServerError, prelude::Queryable as _};
 
 use crate::{
-    dump::Settings,
+    dump::{Settings, quoted},
     failure::{Failure, Kind},
     local::login::Login,
     login::{CONNECT_TIMEOUT, connect},
@@ -16,6 +16,8 @@ use crate::{
 const STATEMENT_TIME_MAX: Duration = Duration::from_secs(6 * 3_600);
 /// MySQL's "invalid character string" warning. Every `_binary` string raises it, but is still stored unchanged.
 const NOT_TEXT: u16 = 1300;
+/// The warnings for a value that was cut, rounded or replaced.
+const CHANGED: [u16; 8] = [1048, 1263, 1264, 1265, 1292, 1299, 1366, 1406];
 const RETRY_PAUSE: Duration = Duration::from_millis(500);
 
 pub struct Link {
@@ -34,8 +36,11 @@ pub fn server_error(error: &anyhow::Error) -> Option<&ServerError> {
 /// Whether a retry would get the same error. False for a shutdown, lock timeout, deadlock, read-only server or killed
 /// query, and for the router's errors during a change of primary.
 pub fn is_refusal(error: &anyhow::Error) -> bool {
-    server_error(error)
-        .is_some_and(|it| !matches!(it.code, 1053 | 1205 | 1213 | 1290 | 1317 | 9001..=9006))
+    error
+        .downcast_ref::<Failure>()
+        .is_some_and(|it| it.kind == Kind::Refused)
+        || server_error(error)
+            .is_some_and(|it| !matches!(it.code, 1053 | 1205 | 1213 | 1290 | 1317 | 9001..=9006))
 }
 
 impl Link {
@@ -104,17 +109,61 @@ impl Link {
         rows
     }
 
-    /// The first warning of the last statement, which ran with these settings.
-    pub async fn first_warning(&mut self, settings: &Settings) -> anyhow::Result<Option<String>> {
+    /// The warnings of the last statement, which ran with these settings.
+    async fn warnings(&mut self, settings: &Settings) -> anyhow::Result<Vec<(u16, String)>> {
         let count = self.session.as_ref().map_or(0, |(it, _)| it.get_warnings());
         if count == 0 {
-            return Ok(None);
+            return Ok(Vec::new());
         }
         let shown = self.send(settings, b"SHOW WARNINGS").await?.into_iter();
-        let mut shown =
+        let shown =
             shown.filter_map(|row| mysql_async::from_row_opt::<(String, u16, String)>(row).ok());
-        let first = shown.find(|(_, code, _)| *code != NOT_TEXT);
-        Ok(first.map(|(.., text)| text))
+        Ok(shown
+            .filter(|it| it.1 != NOT_TEXT)
+            .map(|it| (it.1, it.2))
+            .collect())
+    }
+
+    pub async fn first_warning(&mut self, settings: &Settings) -> anyhow::Result<Option<String>> {
+        Ok(self
+            .warnings(settings)
+            .await?
+            .into_iter()
+            .next()
+            .map(|it| it.1))
+    }
+
+    /// Like `first_warning`, after an INSERT into `table`, but fails if that has changed a value. `is_kept`: the table has
+    /// its own definition, not the dump's.
+    pub async fn check_values(
+        &mut self,
+        settings: &Settings,
+        table: &str,
+        is_kept: bool,
+    ) -> anyhow::Result<Option<String>> {
+        let warnings = self.warnings(settings).await?;
+        let mut changes = Vec::from_iter(warnings.iter().filter(|it| CHANGED.contains(&it.0)));
+        if !changes.is_empty() && !is_kept {
+            // An ENUM may hold the empty string that stands for an error. Storing that again gives a warning.
+            let enums = format!(
+                "SHOW COLUMNS FROM {} WHERE Type LIKE 'enum(%'",
+                quoted(table)
+            );
+            for row in self.send(settings, enums.as_bytes()).await? {
+                let name: String = row.get(0).context("a column's name")?;
+                changes.retain(|it| !it.1.contains(&format!("'{name}'")));
+            }
+        }
+        if let Some((_, text)) = changes.first() {
+            let next = if is_kept {
+                "drop the table, so that it gets the dump's definition, or widen that column"
+            } else {
+                "correct that value or its column in the dump, drop the table, and run the same command again"
+            };
+            let message = format!("table {table} cannot hold a value of the dump: {text}");
+            return Err(Failure::new(Kind::Refused, message).next(next).into());
+        }
+        Ok(warnings.into_iter().next().map(|it| it.1))
     }
 
     /// Sleeps before a retry, or returns the error if it is permanent or the first failure (`since`) is too long ago.

@@ -11,7 +11,7 @@ use anyhow::{Context as _, bail};
 use tokio::sync::mpsc;
 use vt_sql::ddl::ObjectKind;
 
-use super::{EXISTS, Import, Link, fit, link};
+use super::{Import, Link, exists, fit, link};
 use crate::{
     dump::{Definition, Effect, Item, Settings, Severity, quoted},
     failure::{Failure, Kind},
@@ -61,27 +61,28 @@ impl Import<'_> {
                 progress.count(&place);
                 looked = Some(Instant::now());
             }
-            let (settings, sql, writes) = match item {
-                Item::Definition(definition) => {
-                    let defined = self.define_in(&mut session, &definition).await;
-                    defined.context(place)?;
-                    continue;
+            let warning = match item {
+                Item::Definition(definition) => self
+                    .define_in(&mut session, &definition)
+                    .await
+                    .map(|()| None),
+                Item::Rows(rows) if self.survey.filled_by_router.contains(&rows.table) => continue,
+                Item::Rows(rows) => {
+                    let (settings, is_kept) =
+                        (rows.settings.in_order(), self.present.has_kept(&rows.table));
+                    let sent = session.send(&settings, &rows.insert()).await;
+                    sent.with_context(|| place.clone())?;
+                    session.check_values(&settings, &rows.table, is_kept).await
                 }
-                Item::Rows(rows) => (rows.settings.in_order(), rows.insert(), true),
                 Item::Step(step) => {
                     let writes = matches!(step.effect, Effect::Insert(_) | Effect::Change);
-                    (step.settings.in_order(), step.sql, writes)
+                    let asks = writes && warned < WARNINGS_MAX;
+                    run(&mut session, &step.settings.in_order(), &step.sql, asks).await
                 }
                 _ => bail!("{place}: this is not a statement"),
             };
-            let warning = run(
-                &mut session,
-                &settings,
-                &sql,
-                writes && warned < WARNINGS_MAX,
-            )
-            .await;
-            if let Some(warning) = warning.with_context(|| place.clone())? {
+            let warning = warning.with_context(|| place.clone())?;
+            if let Some(warning) = warning.filter(|_| warned < WARNINGS_MAX) {
                 warned += 1;
                 self.survey
                     .remark(Severity::Different, format!("{place}: {warning}"));
@@ -106,7 +107,7 @@ impl Import<'_> {
         // An "already exists" error from ALTER TABLE is tolerated only if the table existed before the import.
         let may_exist = definition.thing != ObjectKind::Index
             || self.present.tables.contains_key(&definition.table);
-        if may_exist && link::server_error(&error).is_some_and(|it| EXISTS.contains(&it.code)) {
+        if may_exist && exists(definition, &error) {
             self.survey
                 .remark(Severity::Different, fit::skipped(definition, &error));
         } else if link::is_refusal(&error) && definition.thing > ObjectKind::Index {

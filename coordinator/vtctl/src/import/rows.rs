@@ -42,6 +42,8 @@ struct Loader {
     link: Link,
     /// The row count of each table when this run of the import started.
     found: Arc<BTreeMap<String, u64>>,
+    /// The tables that keep the definition which they had before the import.
+    kept: Vec<String>,
     may_write: watch::Receiver<bool>,
     done: Arc<Done>,
     /// The first warning for each table.
@@ -112,6 +114,13 @@ impl Import<'_> {
             let loader = Loader {
                 link: self.link.in_keyspace(&self.dump.keyspace),
                 found: Arc::clone(found),
+                kept: self
+                    .survey
+                    .contents
+                    .keys()
+                    .filter(|it| self.present.has_kept(it))
+                    .cloned()
+                    .collect(),
                 may_write: may_write.subscribe(),
                 done: Arc::clone(done),
                 warnings: BTreeMap::new(),
@@ -189,10 +198,9 @@ impl Loader {
         let (link, settings) = (&mut self.link, &rows.settings);
         link.send(settings, b"BEGIN").await?;
         link.send(settings, &rows.insert()).await?;
-        if !self.warnings.contains_key(&rows.table) {
-            let first = link.first_warning(settings).await?;
-            self.warnings
-                .extend(first.map(|text| (rows.table.clone(), text)));
+        let is_kept = self.kept.contains(&rows.table);
+        if let Some(first) = link.check_values(settings, &rows.table, is_kept).await? {
+            self.warnings.entry(rows.table.clone()).or_insert(first);
         }
         link.send(settings, b"COMMIT").await.map(drop)
     }
