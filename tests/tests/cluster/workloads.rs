@@ -158,7 +158,9 @@ async fn end_connections(cluster: &LocalCluster, is_over: &AtomicBool) -> anyhow
         USING (thread_id) WHERE object_schema LIKE '%faults%' AND processlist_command = 'Sleep' \
         AND processlist_user <> 'vt_admin' ORDER BY RAND() LIMIT 1";
     let (overview, mut count) = (cluster.overview().await?, 0);
-    let servers = overview.agents().map(|it| cluster.admin(&it.name, "mysql"));
+    let servers = overview
+        .agents()
+        .filter_map(|it| Some(cluster.admin(it.tablet.as_ref()?, "mysql")));
     for server in servers.collect::<Result<Vec<_>, _>>()?.iter().cycle() {
         if is_over.load(Ordering::Relaxed) {
             break;
@@ -173,6 +175,7 @@ async fn end_connections(cluster: &LocalCluster, is_over: &AtomicBool) -> anyhow
         sleep(Duration::from_millis(25)).await;
     }
     println!("{count} connections ended");
+    ensure!(count > 0, "no connection was ended");
     Ok(())
 }
 
