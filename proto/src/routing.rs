@@ -126,6 +126,13 @@ pub struct ReplicaRoute {
     pub has_differing_rows: bool,
 }
 
+impl ReplicaRoute {
+    #[must_use]
+    pub fn serves_reads(&self) -> bool {
+        self.healthy && !self.has_differing_rows
+    }
+}
+
 /// A replica set as routers see it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ReplicaSetRoute {

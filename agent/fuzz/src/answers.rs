@@ -9,12 +9,13 @@ use vt_wire::{Capabilities, Malformed};
 
 use crate::choices::Choices;
 
-pub(crate) const ANSWERS: [Answer; 5] = [
+pub(crate) const ANSWERS: [Answer; 6] = [
     Answer::Results,
     Answer::Single,
     Answer::Prepare,
     Answer::Rows,
     Answer::Text,
+    Answer::Cursor,
 ];
 
 /// The scanner's results for one input.

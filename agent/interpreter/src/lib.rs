@@ -20,6 +20,6 @@ mod steps;
 pub use keys::first_duplicate;
 pub use literals::rows_of;
 pub use prepare::{prepare, prepare_again};
-pub use questions::{describe, plan, plan_orphan_deletion, template, values_of};
+pub use questions::{check_for_shard, describe, plan, plan_orphan_deletion, template, values_of};
 pub use servers::{Changes, KeptAnswer, Lookups, Planner, Row, Rows, Servers};
 pub use steps::run_steps;

@@ -2,7 +2,8 @@
 
 use vt_planner::sharding::{
     Answer, Answers, Entries, Keys, NEUTRAL_SCHEMA, Part, Plan, Probe, Query, Question, Refusal,
-    Route, Skeleton, StepKind, Template, WriteStep, route, shape, variable_values, variables_query,
+    Route, Skeleton, StepKind, Template, WriteStep, check_in_shard, route, shape, variable_values,
+    variables_query,
 };
 
 use crate::kept_answers::{estimates, types};
@@ -73,6 +74,18 @@ pub async fn describe<S: Servers>(
     )
     .await?
     .route)
+}
+
+/// Fails for an UPDATE or DELETE that one shard cannot run alone. `scope` has the whole keyspace.
+pub async fn check_for_shard<S: Servers>(
+    servers: &mut S,
+    scope: &mut S::Scope,
+    sql: &[u8],
+) -> Result<(), S::Error> {
+    let job = Job::Of(check_in_shard, sql);
+    answer_all(servers, scope, false, Answers::default(), job)
+        .await
+        .map(drop)
 }
 
 /// The plan for all statements like `sql`, if one literal decides their shard. It reads no rows, and uses up no ids.

@@ -1,7 +1,7 @@
 //! Runs the steps of a write in order, and adds up their results. [`run_step`] has one match arm for each kind of step.
 
 use vt_planner::sharding::{
-    Cascade, ChildPages, NewIds, Part, Refusal, Route, StepKind, WriteStep,
+    Cascade, ChildPages, NewIds, Part, Refusal, Route, SkippableRow, StepKind, WriteStep,
 };
 use vt_sql::splice::{qualified, quoted};
 
@@ -163,25 +163,7 @@ async fn run_step<S: Servers>(
             }
         }
         StepKind::Skippable(row) => {
-            let run = async |servers: &mut S, sql: &[u8]| {
-                let (mut done, once) = (
-                    Changes::default(),
-                    Counting {
-                        weight: 1,
-                        ..counting
-                    },
-                );
-                run_inner(servers, sql, once, &mut done)
-                    .await
-                    .map(|()| done)
-            };
-            let mut changes = Box::pin(change_row(servers, (row, counting.depth), run)).await?;
-            if let Some(id) = step
-                .insert_id
-                .filter(|_| changes.affected_rows > 0 && changes.last_insert_id == 0)
-            {
-                changes.last_insert_id = id;
-            }
+            let changes = Box::pin(run_skippable(servers, (step, row), counting)).await?;
             add(total, changes, counting.weight);
         }
         StepKind::Lookup(sql) => {
@@ -218,6 +200,28 @@ async fn run_step<S: Servers>(
         }
     }
     Ok(())
+}
+
+/// Changes one row of a statement with IGNORE, or undoes what was done for it.
+async fn run_skippable<S: Servers>(
+    servers: &mut S,
+    (step, row): (&WriteStep, &SkippableRow),
+    counting: Counting<'_>,
+) -> Result<Changes, S::Error> {
+    let once = Counting {
+        weight: 1,
+        ..counting
+    };
+    let run = async |servers: &mut S, sql: &[u8]| {
+        let mut done = Changes::default();
+        run_inner(servers, sql, once, &mut done).await?;
+        Ok(done)
+    };
+    let mut changes = change_row(servers, (row, counting.depth), run).await?;
+    if changes.affected_rows > 0 && changes.last_insert_id == 0 {
+        changes.last_insert_id = step.insert_id.unwrap_or(0);
+    }
+    Ok(changes)
 }
 
 /// Returns what the write has done in the first copy.

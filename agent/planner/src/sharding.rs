@@ -19,6 +19,7 @@
 //! - `plan`, `catalog`, `refusal`, `limits`: what the planner returns and what it is given
 
 mod catalog;
+mod chosen_shard;
 mod context;
 mod dml;
 mod keys;
@@ -48,6 +49,7 @@ pub use catalog::details::{Details, NEUTRAL_SCHEMA, Trigger, View};
 pub use catalog::keys::{ForeignKey, Keys, UniqueKey};
 pub use catalog::sequence::{COUNTER_COLUMNS, COUNTER_TABLE, IdSpacing, Sequence, SequenceKind};
 pub use catalog::{Catalog, Isolation, Keyspace, Owners, Shard};
+pub use chosen_shard::check_in_shard;
 pub use keys::validation::KeyScan;
 pub use limits::{KeyLimits, ROWS_ASKED_MAX, ROWS_WORTH_A_PROBE, SHIPPED_BYTES_MAX};
 pub use lookup::check::{Fault, LookupCheck, Problem, Side};

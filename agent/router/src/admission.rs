@@ -40,7 +40,6 @@ impl<'a> Admission<'a> {
             // Keep dump tools from a moved table's stale copy, even if this router has not heard of the move yet.
             check_unparked(sql, &self.state.common.lex)?;
         }
-        self.check_shard(&analysis.first.kind)?;
         if analysis.traits.intersects(Traits::OF_XA) {
             self.check_xa(analysis, sql)
         } else {
@@ -167,20 +166,6 @@ impl<'a> Admission<'a> {
         let snapshot = self.worker.topology.load();
         let found = find_replica_set(&snapshot, self.state.database(), named);
         matches!(found, Ok((_, None)))
-    }
-
-    /// Refuses an INSERT into a shard chosen by name, because the keyspace might never look for the row there.
-    pub fn check_shard(&self, kind: &Kind) -> Result<(), RouterError> {
-        let is_there = matches!(&self.state.common.database, Some(Database::Shard { range, .. }) if !range.is_full());
-        let inserts = matches!(kind, Kind::Insert | Kind::Replace | Kind::LoadData { .. });
-        if is_there && inserts && self.state.common.variables.targeted_writes != Some(1) {
-            Err(RouterError::construct(
-                "INSERT into one shard by its name, where the keyspace might not find the row; \
-                 select the keyspace without the shard, or SET vitrail_targeted_writes = 1",
-            ))
-        } else {
-            Ok(())
-        }
     }
 
     /// Enforces the user's limit on statements per second, but lets a transaction end and release its locks.

@@ -47,6 +47,7 @@ use vt_sql::{Kind, Traits, classify};
 use vt_wire::Capabilities;
 use vt_wire::command::Command;
 use vt_wire::packet::HEADER_LENGTH;
+use vt_wire::prepared::PARAMETER_COUNT_AVAILABLE;
 use vt_wire::scanner::Answer;
 
 use self::attempt::Progress;
@@ -300,6 +301,15 @@ impl Request {
             Some(PreparedUse::Execute(id) | PreparedUse::Continue(id)) => Some(id),
             Some(PreparedUse::Prepare(_)) | None => None,
         }
+    }
+
+    /// Whether it executes a prepared statement, and asks for a cursor.
+    #[must_use]
+    pub fn wants_cursor(&self) -> bool {
+        // The flags follow the command's byte and the statement's id.
+        let flags = || self.wire.get(HEADER_LENGTH + 5).copied().unwrap_or(0);
+        matches!(self.prepared, Some(PreparedUse::Execute(_)))
+            && flags() & !PARAMETER_COUNT_AVAILABLE != 0
     }
 }
 

@@ -198,6 +198,10 @@ pub enum RouterError {
     NoDatabase,
     #[error("vitrail: no keyspace is known yet; create one with: vtctl keyspace create")]
     NoKeyspace,
+    #[error(
+        "vitrail: a named lock needs a database, because those of {0} are on another replica set; run USE first"
+    )]
+    LockWithoutDatabase(String),
     #[error("{prefix}{0}", prefix = if .0.is_mysqls() { "" } else { "vitrail: " })]
     OverShards(Refusal),
     #[error("Can't create database '{0}'; database exists")]
@@ -261,7 +265,7 @@ pub enum RouterError {
     )]
     NotAmongSeveral,
     #[error(
-        "vitrail: PREPARE ... FROM @variable cannot be part of a multi-statement query, because the router must read the variable first; send it separately"
+        "vitrail: PREPARE ... FROM @variable cannot be part of a multi-statement query that has LOAD DATA LOCAL, because the router must read the variable first; send it separately"
     )]
     VariableAmongSeveral,
     #[error(
@@ -421,8 +425,8 @@ impl RouterError {
             Self::VexplainElsewhere | Self::VexplainUnknown => error_code::NOT_SUPPORTED_YET,
             Self::NoKeyspace | Self::ModeInTransaction => error_code::NOT_SUPPORTED_YET,
             Self::Unroutable(_) | Self::NameCharset(_) => error_code::NOT_SUPPORTED_YET,
+            Self::LockWithoutDatabase(_) | Self::TypesTooLong(_) => error_code::NOT_SUPPORTED_YET,
             Self::SecondWriter { .. }
-            | Self::TypesTooLong(_)
             | Self::NotAmongSeveral
             | Self::VariableAmongSeveral
             | Self::ReadingChanges

@@ -29,6 +29,7 @@ mod spelling;
 mod sums;
 mod syntax;
 mod targeted;
+mod undo;
 mod variables;
 mod vexplain;
 mod writes;

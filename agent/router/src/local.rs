@@ -6,7 +6,6 @@
 
 pub mod alter;
 pub mod databases;
-pub mod deletes;
 pub mod diagnostics;
 pub mod engine;
 mod explain;
@@ -22,6 +21,7 @@ pub mod status;
 mod user;
 pub mod vitess;
 mod vschema;
+pub mod writes;
 pub mod xa;
 
 use vt_proto::atomic_commit::TransactionMode;

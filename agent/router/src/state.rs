@@ -342,6 +342,18 @@ impl State {
         self.common.database.as_ref()
     }
 
+    /// The keyspace in which the session has chosen shards, unless it may write there whatever it likes.
+    #[must_use]
+    pub fn guarded_shard(&self) -> Option<&str> {
+        let is_guarded = self.common.variables.targeted_writes != Some(1);
+        match self.database()? {
+            Database::Shard {
+                keyspace, range, ..
+            } if is_guarded && !range.is_full() => Some(keyspace),
+            _ => None,
+        }
+    }
+
     /// The name of the session's database; empty if it has none.
     #[must_use]
     pub fn database_name(&self) -> &str {

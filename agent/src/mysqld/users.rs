@@ -2,7 +2,7 @@
 //! server.
 //!
 //! The privileges cover everything that routers allow, and are limited to the granted keyspaces and tables and their
-//! sequence and lookup tables. Where MySQL requires more than routers do (changing rows by a condition also reads them), the account
+//! sequence and lookup tables. Where MySQL requires more than routers do (changing a table's definition also reads its rows), the account
 //! gets what MySQL requires.
 
 mod tables;
@@ -34,7 +34,6 @@ type OfTables = BTreeMap<(String, String), Privileges>;
 
 const READ: &[&str] = &["SELECT", "SHOW VIEW"];
 const WRITE: &[&str] = &[
-    "SELECT",
     "INSERT",
     "UPDATE",
     "DELETE",

@@ -27,6 +27,8 @@ pub enum Answer {
     Single,
     /// Any number of results: QUERY and STMT_EXECUTE.
     Results,
+    /// The same for a STMT_EXECUTE that asks for a cursor, whose rows may have to be fetched.
+    Cursor,
     Prepare,
     /// STMT_FETCH and FIELD_LIST: rows, or packets that look like rows, up to the end marker.
     Rows,
@@ -109,6 +111,7 @@ pub struct ResponseScanner {
     /// Whether the rows are a CALL's OUT parameters. Only the EOF before them has the more-results flag, not the one
     /// after.
     is_out_parameters: bool,
+    wants_cursor: bool,
     summary: Summary,
 }
 
@@ -117,7 +120,7 @@ impl ResponseScanner {
     pub fn new(answer: Answer, capabilities: Capabilities) -> Self {
         let state = match answer {
             Answer::Single => State::Single,
-            Answer::Results => State::First,
+            Answer::Results | Answer::Cursor => State::First,
             Answer::Prepare => State::Prepare,
             Answer::Rows => State::Rows,
             Answer::Text => State::Text,
@@ -129,6 +132,7 @@ impl ResponseScanner {
             continued: false,
             next_sequence: 1,
             is_out_parameters: false,
+            wants_cursor: answer == Answer::Cursor,
             summary: Summary::default(),
         }
     }
@@ -286,7 +290,11 @@ impl ResponseScanner {
             (State::Single | State::Rows, EOF_BYTE) => self.end_by_eof(payload).map(Some),
             (State::ColumnsEof, EOF_BYTE) => {
                 let eof = EofPacket::parse(payload)?;
-                if eof.status.contains(ServerStatus::CURSOR_EXISTS) {
+                // A cursor within a stored program sets that flag too. Only a CALL has further results.
+                if self.wants_cursor
+                    && eof.status.contains(ServerStatus::CURSOR_EXISTS)
+                    && !eof.status.contains(ServerStatus::MORE_RESULTS)
+                {
                     return self.end_by_eof(payload).map(Some);
                 }
                 self.is_out_parameters = eof.status.contains(ServerStatus::PS_OUT_PARAMS);

@@ -10,8 +10,9 @@ use vt_tests::cluster::{
 };
 
 use super::{
-    backups, create_keyspace, demo, failover, isolation, one_database, overload, policy, races,
-    references, router_tls, sharded_changes, sharded_keys, sharding, succeeds, users, workloads,
+    backups, create_keyspace, defaults, demo, failover, isolation, one_database, overload, policy,
+    races, references, router_tls, sharded_changes, sharded_keys, sharding, succeeds, users,
+    workloads,
 };
 
 /// The timeout of `tests/movement/run`. It is long, because the first run downloads Python packages.
@@ -99,6 +100,7 @@ mod two_sets {
         a_tenant_cannot_reach_the_data_of_another => async |it| movement(it, &["200", "201", "202", "203", "206", "208"]).await,
         commits_on_two_replica_sets_are_atomic => async |it| movement(it, &["70"]).await,
         copies_of_reference_tables_are_compared_and_repaired => references::are_compared_and_repaired,
+        default_settings_are_safe => defaults::are_safe,
         every_column_type_survives_an_online_alter_and_a_sharding => async |it| movement(it, &["17"]).await,
         every_kind_of_table_moves_there_and_back => async |it| movement(it, &["80"]).await,
         foreign_keys_are_added_and_dropped_online => async |it| movement(it, &["225"]).await,

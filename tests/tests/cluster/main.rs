@@ -18,6 +18,7 @@ mod alone;
 mod backups;
 mod clients;
 mod databases;
+mod defaults;
 mod demo;
 mod disk;
 mod failover;

@@ -19,6 +19,8 @@ const TABLES: &str = "CREATE TABLE team (id INT PRIMARY KEY, n INT); \
     CREATE TABLE board (id INT PRIMARY KEY, team INT, n INT, FOREIGN KEY (team) REFERENCES team (id)); \
     CREATE TABLE card (id INT PRIMARY KEY, board INT, FOREIGN KEY (board) REFERENCES board (id) ON DELETE CASCADE); \
     CREATE TABLE guest (id INT PRIMARY KEY, team INT, FOREIGN KEY (team) REFERENCES team (id) ON DELETE SET NULL); \
+    CREATE TABLE land (id INT PRIMARY KEY); \
+    CREATE TABLE badge (id INT PRIMARY KEY, code INT UNIQUE, land INT, n INT, FOREIGN KEY (land) REFERENCES land (id)); \
     CREATE TABLE purse (id INT PRIMARY KEY, n INT); \
     CREATE TABLE job (id INT, n TINYINT, line INT, PRIMARY KEY (id, line)); \
     CREATE VIEW total AS SELECT SUM(n) AS n FROM purse; \
@@ -97,9 +99,9 @@ async fn expect(conn: &mut Conn, query: &str, expected: i64) -> Result<()> {
 pub async fn end_as_on_one_server(cluster: &LocalCluster) -> Result<()> {
     let entry =
         |name| format!(r#""{name}": {{"column_vindexes": [{{"column": "id", "name": "hash"}}]}}"#);
-    let tables = ["team", "board", "card", "guest", "purse", "job"].map(entry);
+    let tables = ["team", "board", "card", "guest", "purse", "job", "badge"].map(entry);
     let vschema = format!(
-        r#"{{"sharded": true, "vindexes": {{"hash": {{"type": "hash"}}}}, "tables": {{{}}}}}"#,
+        r#"{{"sharded": true, "vindexes": {{"hash": {{"type": "hash"}}}}, "tables": {{"land": {{"type": "reference"}}, {}}}}}"#,
         tables.join(", ")
     );
     create(cluster, "raced", &[REPLICA_SET, SECOND_SET], &vschema).await?;
@@ -107,6 +109,7 @@ pub async fn end_as_on_one_server(cluster: &LocalCluster) -> Result<()> {
     run(&mut scene().await?.other, TABLES).await?;
     scene().await?.is_overtaken().await?;
     scene().await?.waits_for_a_new_child().await?;
+    scene().await?.upserts_a_row_that_comes_back().await?;
     scene().await?.loses_a_connection(false).await?;
     scene().await?.loses_a_connection(true).await?;
     scene().await?.loses_a_deadlock_for_the_counters().await?;
@@ -172,6 +175,22 @@ impl Scene {
         let deleting = run(&mut self.waiter, "DELETE FROM team WHERE id = 5");
         tokio::try_join!(deleting, committing)?;
         expect(&mut self.other, "SELECT COUNT(team) FROM guest", 0).await
+    }
+
+    /// The new row would have no parent, but does not need one, because the deletion of the old row is rolled back.
+    async fn upserts_a_row_that_comes_back(&mut self) -> Result<()> {
+        run(&mut self.other, "INSERT INTO badge VALUES (1, 7, NULL, 0)").await?;
+        for verb in ["INSERT", "INSERT IGNORE"] {
+            run(&mut self.holder, "BEGIN; DELETE FROM badge WHERE id = 1").await?;
+            let upsert =
+                format!("{verb} INTO badge VALUES (4, 7, 99, 0) ON DUPLICATE KEY UPDATE n = n + 1");
+            let restoring = async {
+                self.watchers.see_wait_for("badge").await?;
+                run(&mut self.holder, "ROLLBACK").await
+            };
+            tokio::try_join!(run(&mut self.waiter, &upsert), restoring)?;
+        }
+        expect(&mut self.other, "SELECT SUM(n) FROM badge", 2).await
     }
 
     /// Stores a job on each replica set, and locks that of the second.

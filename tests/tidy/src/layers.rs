@@ -153,7 +153,7 @@ pub const LAYERS: &[Layers] = &[
         source: "agent/planner/src/sharding",
         groups: &[
             &["scatter_template"],
-            &["prepare", "template", "rules"],
+            &["prepare", "template", "rules", "chosen_shard"],
             &["pass_loop"],
             &["passes"],
             &["keys"],

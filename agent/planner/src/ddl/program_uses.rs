@@ -60,7 +60,8 @@ impl Uses {
         uses.routines
             .extend(called_functions(body, &options).into_iter().map(|it| it.0));
         let (mut list, mut outer, mut is_table_next) = (List::Other, Vec::new(), false);
-        let mut is_insert = false;
+        // Within parentheses, FROM belongs to a function such as EXTRACT() unless a SELECT has come before it.
+        let (mut is_insert, mut is_in_statement) = (false, true);
         for at in text.positions() {
             uses.note(&text, at);
             if text.is_any(at, "insert replace delete truncate update")
@@ -71,16 +72,18 @@ impl Uses {
             if is_table_next && text.is_any(at, MODIFIERS) {
                 continue;
             }
+            is_in_statement |= text.is(at, "select");
             let expects_table = std::mem::take(&mut is_table_next);
             match text.symbol(at) {
                 b'(' => {
-                    outer.push(list);
+                    outer.push((list, std::mem::take(&mut is_in_statement)));
                     list = if expects_table { list } else { List::Other };
                     is_table_next = expects_table;
                 }
-                b')' => list = outer.pop().unwrap_or(List::Other),
+                b')' => (list, is_in_statement) = outer.pop().unwrap_or((List::Other, true)),
                 b';' => list = List::Other,
                 b',' => is_table_next = list != List::Other,
+                _ if text.is(at, "from") && (!is_in_statement || is_of_fetch(&text, at)) => {}
                 _ => match opened(&text, at, list) {
                     Some(next) => (list, is_table_next) = (next, next != List::Other),
                     // With ANSI_QUOTES, a string is a name.
@@ -160,6 +163,11 @@ fn is_of_temporary_table(text: &Words<'_>, verb: usize) -> bool {
             && (0..verb).any(creates)
 }
 
+fn is_of_fetch(text: &Words<'_>, from: usize) -> bool {
+    from > 0 && text.is(from - 1, "fetch")
+        || from > 1 && text.is(from - 2, "fetch") && text.is(from - 1, "next")
+}
+
 fn starts_statement(text: &Words<'_>, at: usize) -> bool {
     at == 0 || text.symbol(at - 1) == b';' || text.is_any(at - 1, "begin then else do loop repeat")
 }
@@ -231,6 +239,10 @@ mod tests {
             (
                 "DELETE FROM a WHERE x IN (TABLE b); DELETE t FROM c t; TRUNCATE TABLE d",
                 "a! b c! d! t!",
+            ),
+            (
+                "SET n = EXTRACT(DAY FROM d) + (SELECT TRIM('x' FROM e) FROM a); FETCH NEXT FROM c INTO n",
+                "a",
             ),
             ("SELECT 1 FROM a USE INDEX FOR ORDER BY (i), b", "a b"),
         ] {

@@ -4,6 +4,7 @@
 mod all_statements;
 mod constants;
 mod duplicate_key;
+pub mod effects;
 mod exists;
 mod find_first;
 mod found_rows;
@@ -20,6 +21,7 @@ pub mod pass;
 mod query;
 mod reference_locks;
 mod reference_tables;
+mod safe_updates;
 mod sequence;
 mod skip_locked;
 mod stars;
@@ -40,8 +42,8 @@ pub const PASSES: &[Pass] = &[
     pass("version_comments", Text(all_statements::version_comments)),
     pass("vindex_table", Text(vindex_table::run)),
     REFERENCE_SOURCES,
-    pass("catalog", Tables(all_statements::complete_catalog)),
-    pass("views", Tables(views::run)),
+    CATALOG,
+    VIEWS,
     pass("variables", Tables(variables::replace)),
     pass("checks", Tables(all_statements::checks)),
     pass("no_tables", Tables(all_statements::no_tables)),
@@ -87,6 +89,7 @@ pub const PASSES: &[Pass] = &[
     pass("vindex_values", Values(insert::vindex_values)).with(&[Once, NotAfter("unique_keys")]),
     pass("insert_rows", Values(insert::by_rows)),
 
+    pass("safe_updates", Change(safe_updates::run)).with(&[Outermost]),
     pass("lock_first", Change(lock_first::run)).with(&[Outermost, Optional]),
     pass("ignore", Change(ignore::run)).with(&[Outermost]),
     pass("follow_ids", Change(sequence::follow_update)),
@@ -108,6 +111,8 @@ pub fn passes_of_writes() -> impl Iterator<Item = &'static str> {
     names.skip_while(|it| *it != "target").skip(1)
 }
 
-// These two passes also run when a statement is planned for PREPARE.
+// These passes also run when a statement is planned for PREPARE, or checked for a chosen shard.
+pub const CATALOG: Pass = pass("catalog", Tables(all_statements::complete_catalog));
+pub const VIEWS: Pass = pass("views", Tables(views::run));
 pub const PLAIN_SYNTAX: Pass = pass("plain_syntax", Text(all_statements::plain_syntax));
 pub const REFERENCE_SOURCES: Pass = pass("reference_sources", Tables(reference_tables::sources));

@@ -87,6 +87,10 @@ pub enum Refusal {
     )]
     Overtaken,
     #[error(
+        "You are using safe update mode and you tried to update a table without a WHERE that uses a KEY column. "
+    )]
+    UnsafeUpdate,
+    #[error(
         "This is not supported in a sharded keyspace yet: REPLACE, IGNORE or ON DUPLICATE KEY UPDATE that meets a row by a unique value \
          which MySQL computes; look for the row with SELECT, then INSERT or UPDATE it"
     )]
@@ -164,6 +168,7 @@ impl Refusal {
                 | Refusal::HasChildren(_)
                 | Refusal::CascadeDuplicate { .. }
                 | Refusal::CascadeTooDeep
+                | Refusal::UnsafeUpdate
         )
     }
 
@@ -181,6 +186,7 @@ impl Refusal {
             | Refusal::KeyChange(_) => 1235,
             Refusal::Duplicate { .. } => 1062,
             Refusal::Overtaken | Refusal::RowsMoved(_) | Refusal::CopiesDiffer => 1205,
+            Refusal::UnsafeUpdate => 1175,
             Refusal::HasChildren(_) => 1451,
             Refusal::NoParent(_) => 1452,
             Refusal::CascadeDuplicate { .. } => 1761,
@@ -218,6 +224,7 @@ impl Refusal {
             Refusal::OutOfRange { .. } => b"22003",
             Refusal::ReadsTarget(_)
             | Refusal::Overtaken
+            | Refusal::UnsafeUpdate
             | Refusal::RowsMoved(_)
             | Refusal::CopiesDiffer
             | Refusal::CascadeTooDeep

@@ -18,6 +18,7 @@ pub mod reduce;
 pub mod scan;
 pub mod short_page;
 pub mod target;
+mod text_search;
 pub mod transfer;
 pub mod union_branches;
 pub mod union_types;

@@ -12,7 +12,7 @@ use vt_wire::Capabilities;
 use vt_wire::command::Command;
 use vt_wire::packet::HEADER_LENGTH;
 use vt_wire::prepared::{Parameters, replace_statement_id};
-use vt_wire::scanner::Summary;
+use vt_wire::scanner::{Answer, Summary};
 
 use super::deferred::defer;
 use super::head::Head;
@@ -139,7 +139,11 @@ impl<'a, 's> Exchange<'a, 's> {
             head: Head::of(request.answer),
             names: request.names.as_deref(),
         };
-        relay.run(request.answer)
+        relay.run(if request.wants_cursor() {
+            Answer::Cursor
+        } else {
+            request.answer
+        })
     }
 
     pub(super) async fn finish(

@@ -4,6 +4,7 @@
 mod upload;
 
 use std::io;
+use std::ops::Range;
 use std::pin::pin;
 use std::rc::Rc;
 use std::time::Duration;
@@ -23,6 +24,7 @@ use super::Worker;
 use super::head::Head;
 use super::layout::replan_for;
 use super::not_run::{NotRun, leaves_outcome_open, not_run, refuses_definer, refuses_writes};
+use super::renamed::{column_type, packets};
 use super::sink::{Sink, TooLong};
 use crate::catalog::Names;
 use crate::error::RouterError;
@@ -312,12 +314,13 @@ impl Relay<'_, '_> {
                 }
                 Some(Event::LocalInfile) => {
                     self.check_upload()?;
-                    return Ok(Pass {
-                        ready: ready + consumed,
-                        stop: Stop::Upload,
-                    });
+                    let (ready, stop) = (ready + consumed, Stop::Upload);
+                    return Ok(Pass { ready, stop });
                 }
                 _ => {}
+            }
+            if let Some(prepared) = prepared.filter(|it| !has_event && it.has_definitions) {
+                self.note_types(prepared.parameters, ready..ready + consumed);
             }
             if done && ends_result && self.connection.killing.is_some() {
                 changed = self.error_for_stopped_query().or(changed);
@@ -329,10 +332,8 @@ impl Relay<'_, '_> {
             if let (Some(id), Some(_), true) =
                 (self.statement_id, &prepared, has_event && start == 0)
             {
-                replace_statement_id(
-                    &mut self.connection.channel.input_mut()[HEADER_LENGTH..],
-                    id,
-                )?;
+                let payload = &mut self.connection.channel.input_mut()[HEADER_LENGTH..];
+                replace_statement_id(payload, id)?;
             }
             let stop = match has_event {
                 _ if done => Some(Stop::Done),
@@ -343,6 +344,18 @@ impl Relay<'_, '_> {
             if let Some(stop) = stop {
                 return Ok(Pass { ready, stop });
             }
+        }
+    }
+
+    /// Keeps the types of a new statement's parameters, whose definitions come first in this part of the input.
+    fn note_types(&mut self, count: u16, part: Range<usize>) {
+        let statement = self
+            .statement_id
+            .and_then(|id| self.state.statements.get_mut(&id));
+        if let Some(types) = statement.map(|it| &mut it.derived_types) {
+            let definitions = packets(&self.connection.channel.input()[part]);
+            let missing = usize::from(count).saturating_sub(types.len());
+            types.extend(definitions.take(missing).filter_map(|it| column_type(it.1)));
         }
     }
 

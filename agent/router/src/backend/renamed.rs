@@ -135,10 +135,14 @@ fn definition(payload: &[u8], renames: &Renames) -> Result<Vec<u8>, Malformed> {
     Ok(out)
 }
 
+/// The type in a column's definition. Flags, decimals and a filler follow it.
+pub fn column_type(definition: &[u8]) -> Option<u8> {
+    definition.iter().rev().nth(5).copied()
+}
+
 /// The fixed size of a column's values in a binary row. `None` if the values are length-prefixed.
 pub fn width(definition: &[u8]) -> Option<usize> {
-    // The column type is the sixth byte from the end: flags, decimals and a filler follow it.
-    match definition.iter().rev().nth(5)? {
+    match column_type(definition)? {
         1 => Some(1),
         2 | 13 => Some(2),
         3 | 4 | 9 => Some(4),

@@ -388,7 +388,7 @@ fn replica(
     let fit: Vec<Candidate<'_>> = set
         .replicas
         .iter()
-        .filter(|replica| replica.kind == kind && replica.healthy)
+        .filter(|replica| replica.kind == kind && replica.serves_reads())
         .filter(|replica| lag_max.is_none_or(|max| replica.lag_ms.is_some_and(|lag| lag <= max)))
         .filter(|replica| !worker.is_shunned(&replica.mysql))
         .map(|replica| Candidate {

@@ -236,6 +236,7 @@ fn pin(state: &mut State, request: &Request, summary: &Summary) {
     if request.untracked > Untracked::Nothing || request.traits.intersects(until_reset) {
         state.pins.state = true;
     }
+    state.pins.has_temporary_table |= request.traits.contains(Traits::TEMPORARY_TABLE);
     pin_locks(state, request, is_error);
     // Keep the connection while a SET TRANSACTION may be pending. It outlasts statements without tables, UNLOCK TABLES
     // and early DDL errors, which cannot be told from statements that use it up.
@@ -252,6 +253,7 @@ fn pin(state: &mut State, request: &Request, summary: &Summary) {
     if let Some(PreparedUse::Execute(id) | PreparedUse::Continue(id)) = request.prepared {
         let is_open = summary.status.contains(ServerStatus::CURSOR_EXISTS)
             && !summary.status.contains(ServerStatus::LAST_ROW_SENT)
+            && (request.wants_cursor() || state.pins.cursors.contains(&id))
             && !is_error;
         if is_open {
             state.pins.cursors.insert(id);

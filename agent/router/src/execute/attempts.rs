@@ -15,6 +15,8 @@ use crate::error::{RouterError, TRANSACTION_LOST};
 
 /// The most attempts after the first. The last one takes locks with which no other session can get in between.
 const REPEATS_MAX: u8 = 2;
+/// The errors of an upsert that may only have missed the row which it is to update: a duplicate, and a missing parent.
+const OF_A_NEW_ROW: [u16; 2] = [DUPLICATE_ENTRY, 1452];
 
 /// Whether the statement was undone because it may have missed rows.
 pub(super) fn has_raced(failure: &Failure) -> bool {
@@ -43,13 +45,8 @@ impl Attempts<'_, '_> {
         if has_unread_insert_id(self.executor.state)
             && !analysis.traits.intersects(Traits::ASKS_BACK)
         {
-            Box::pin(
-                RoutinePlanner {
-                    executor: self.executor,
-                }
-                .read_insert_id(),
-            )
-            .await?;
+            let executor = &mut *self.executor;
+            Box::pin(RoutinePlanner { executor }.read_insert_id()).await?;
         }
         self.executor.context.names = catalog.names();
         self.executor.context.only_reads = analysis.is_read_only;
@@ -69,10 +66,7 @@ impl Attempts<'_, '_> {
             let keeps_transaction = std::mem::take(&mut self.executor.context.keeps_transaction);
             // An attempt that could not hold back its rows has given up its other chances.
             repeats = repeats.min(std::mem::take(&mut self.executor.context.repeats));
-            self.executor.context.new_ids = None;
-            if let Some(mut watches) = self.executor.context.watches.take() {
-                watches.end(self.executor.worker);
-            }
+            self.end_attempt();
             // The client need not wait for the end of a snapshot, but must for that of its locks.
             if matches!(reply, Ok(Reply::EndOfRows(..))) && analysis.is_read_only {
                 return reply;
@@ -91,7 +85,7 @@ impl Attempts<'_, '_> {
             if repeats > 0
                 && self.executor.state.broken.is_none()
                 && (reply.as_ref().is_err_and(has_raced)
-                    || is_upsert && error.code() == DUPLICATE_ENTRY)
+                    || is_upsert && OF_A_NEW_ROW.contains(&error.code()))
             {
                 repeats -= 1;
             } else if let Some(restart) = restart
@@ -130,6 +124,13 @@ impl Attempts<'_, '_> {
                 .watches
                 .get_or_insert_default()
                 .holds_counters = repeats == 0;
+        }
+    }
+
+    fn end_attempt(&mut self) {
+        self.executor.context.new_ids = None;
+        if let Some(mut watches) = self.executor.context.watches.take() {
+            watches.end(self.executor.worker);
         }
     }
 

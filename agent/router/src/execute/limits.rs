@@ -92,7 +92,8 @@ impl Context {
         let takes_replicas = state.role() != Role::Primary;
         for (number, target) in catalog.targets() {
             let set = snapshot.replica_set(&target.replica_set);
-            let has_replica = set.is_some_and(|set| set.replicas.iter().any(|it| it.healthy));
+            let has_replica =
+                set.is_some_and(|set| set.replicas.iter().any(|it| it.serves_reads()));
             let answers = is_open(&snapshot, &target) || takes_replicas && has_replica;
             if !answers && !catalog.left_out.contains(&number) {
                 catalog.left_out.push(number);

@@ -13,6 +13,7 @@ use vt_wire::packet::{HEADER_LENGTH, Header, PAYLOAD_LENGTH_MAX, put_packet};
 use vt_wire::response::LOCAL_INFILE_BYTE;
 
 use super::spelling::check_name_charset;
+use super::undo::Undo;
 use super::{Executor, Reply};
 use crate::analysis::analyse;
 use crate::backend::Failure;
@@ -132,8 +133,8 @@ impl Upload {
                 done = executor.commit_silently().await.and(done);
             }
         } else {
-            done = executor
-                .undone_on_failure(async |it| self.store(it).await)
+            done = Undo { executor }
+                .statement(async |it| self.store(it).await)
                 .await;
         }
         let was_implicit = executor.end_implicit(done.is_err()).await;

@@ -337,7 +337,7 @@ impl Executor<'_> {
     }
 
     /// Adds session settings, a memory budget and indirectly used keyspaces to the planner's catalog.
-    pub(super) fn complete(&self, catalog: &mut StatementCatalog) {
+    pub fn complete(&self, catalog: &mut StatementCatalog) {
         self.worker
             .catalog
             .add_sources(catalog, &self.worker.topology.load());

@@ -17,6 +17,7 @@ use super::moves::Watcher;
 use super::planner_thread::PlannerRun;
 use super::requests::unsharded_target;
 use super::sequences::Sequences;
+use super::undo::Undo;
 use super::vexplain::{STEPS_MAX, SentStatement};
 use super::{Executor, ServerStatement};
 use crate::analysis::analyse;
@@ -362,12 +363,7 @@ impl Servers for Executor<'_> {
         depth: u8,
         write: impl AsyncFnOnce(&mut Self) -> Result<Changes, Failure>,
     ) -> Result<Changes, Failure> {
-        let done = self
-            .after_savepoint(&format!("`vitrail row {depth}`"), write)
-            .await;
-        // The statement goes on.
-        self.state.resume_timer();
-        done
+        Undo { executor: self }.row(depth, write).await
     }
 
     fn counts_matched_rows(&self) -> bool {

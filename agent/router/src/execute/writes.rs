@@ -6,18 +6,16 @@ use std::time::SystemTime;
 
 use vt_interpreter::{Changes, run_steps};
 use vt_planner::sharding::{NewIds, Plan, StepKind, WriteStep};
-use vt_wire::error_code::LOCK_DEADLOCK;
 
 use super::Executor;
 use super::attempts::has_raced;
 use super::moves::Watcher;
-use crate::backend::{Failure, Savepoint, Target};
+use super::undo::Undo;
+use crate::backend::{Failure, Target};
 use crate::error::RouterError;
 use crate::pool::settings::CLOCK;
 use crate::transaction::ROLLBACK;
 
-/// The savepoint to roll back to when a statement fails in one of its shards.
-const SAVEPOINT: &str = "`vitrail statement`";
 /// How many times a transaction that the router started is tried, if it is lost with its primary.
 const ATTEMPTS: usize = 2;
 
@@ -183,7 +181,7 @@ impl Executor<'_> {
         let changes = if self.context.is_watching() {
             // The next attempt keeps the locks of this one, so that no row escapes twice.
             let run = async |this: &mut Self| this.run_watched(steps, new_ids).await;
-            let done = Box::pin(self.undone_on_failure(run)).await;
+            let done = Box::pin(Undo { executor: self }.statement(run)).await;
             self.context.keeps_transaction = done.as_ref().is_err_and(has_raced);
             done?
         } else {
@@ -227,61 +225,8 @@ impl Executor<'_> {
             // No savepoint is needed: MySQL itself rolls back a single statement that fails.
             return run_steps(self, steps, new_ids).await;
         }
-        self.undone_on_failure(async |this| this.run_watched(steps, new_ids).await)
+        Undo { executor: self }
+            .statement(async |this| this.run_watched(steps, new_ids).await)
             .await
-    }
-
-    /// Runs a statement's `write` in the open transaction, and undoes it if it fails.
-    pub(super) async fn undone_on_failure(
-        &mut self,
-        write: impl AsyncFnOnce(&mut Self) -> Result<Changes, Failure>,
-    ) -> Result<Changes, Failure> {
-        let done = self.after_savepoint(SAVEPOINT, write).await;
-        self.transaction.after_statement(self.state);
-        done
-    }
-
-    /// Rolls back to a savepoint of this name if `write` fails. If the transaction does not survive, the error says that
-    /// instead, so that no caller goes on without it.
-    pub(super) async fn after_savepoint(
-        &mut self,
-        name: &str,
-        write: impl AsyncFnOnce(&mut Self) -> Result<Changes, Failure>,
-    ) -> Result<Changes, Failure> {
-        (self.transaction.before_savepoint(self.worker, self.state)).await?;
-        // This replaces the previous savepoint of that name, so none ever needs to be released.
-        self.own_savepoint(format!("SAVEPOINT {name}"), Savepoint::BeforeStatement)
-            .await?;
-        let before = self.transaction.before_statement();
-        let done = write(self).await;
-        if let Err(failure) = &done {
-            self.state.stop_interrupts();
-            let is_deadlock =
-                matches!(failure, Failure::Answer(error) if error.code() == LOCK_DEADLOCK);
-            if !is_deadlock && self.state.is_in_transaction() {
-                let undone = self
-                    .own_savepoint(format!("ROLLBACK TO {name}"), Savepoint::RollBack)
-                    .await;
-                self.transaction
-                    .after_undo(self.worker, self.state, before, undone.is_ok());
-            }
-        }
-        match (done, self.state.broken_error()) {
-            (Err(Failure::Answer(_)), Some(lost)) => Err(lost.into()),
-            (done, _) => done,
-        }
-    }
-
-    async fn own_savepoint(&mut self, sql: String, what: Savepoint) -> Result<(), Failure> {
-        let statement = self.here(sql);
-        if what == Savepoint::BeforeStatement {
-            self.require_with_next(&statement).await?;
-        } else {
-            self.require(&statement).await?;
-        }
-        let spread =
-            self.transaction
-                .spread_savepoint(self.worker, self.state, &statement.sql, what);
-        Ok(spread.await?)
     }
 }

@@ -9,8 +9,8 @@ use vt_sql::ddl::{
 use vt_sql::splice::qualified;
 use vt_wire::error_code::{NOT_SUPPORTED_YET, sql_state};
 
-use super::deletes::watches_delete;
 use super::migrations::{Migrations, cannot_copy, refused, uuid_row};
+use super::writes::watches_write;
 use super::{LocalReply, long_transactions};
 use crate::analysis::prepare::{Source, source};
 use crate::analysis::statements_with_text;
@@ -68,12 +68,14 @@ pub fn watches_alter(worker: &Worker, state: &State, sql: &[u8]) -> bool {
     keyspace_for_online(worker, state, sql).is_some() || !divergences(state, sql).is_empty()
 }
 
-/// Whether a multi-statement query may contain an ALTER or a DELETE that the router must run online or check first.
+/// Whether a multi-statement query may contain an ALTER or a write that the router must run online or check first.
 pub fn watches_one_of(worker: &Worker, state: &State, sql: &[u8]) -> bool {
     statements_with_text(sql, &state.common.lex).any(|(it, text)| {
         match (&it.kind, source(&it, sql, &state.common.lex)) {
             (Kind::Set(all), _) => all.iter().any(|it| Divergence::is_unreplicated(&it.name)),
-            (Kind::Delete, _) => watches_delete(state, text),
+            (Kind::Delete | Kind::Update | Kind::Insert | Kind::Replace, _) => {
+                watches_write(state, text)
+            }
             (Kind::Ddl, _) => watches_alter(worker, state, text),
             (Kind::Prepare { .. } | Kind::Execute { .. } | Kind::Deallocate { .. }, _)
                 if !state.named_statements.is_empty() =>
@@ -81,10 +83,10 @@ pub fn watches_one_of(worker: &Worker, state: &State, sql: &[u8]) -> bool {
                 true
             }
             (_, Some(Source::Text(inner))) => {
-                watches_alter(worker, state, &inner) || watches_delete(state, &inner)
+                watches_alter(worker, state, &inner) || watches_write(state, &inner)
             }
-            // The variable may hold an ALTER. Only administrators may PREPARE from one in such a query.
-            (_, Some(Source::Variable(_))) => state.is_administrator(),
+            // The variable gets its value only when the statements before it have run.
+            (_, Some(Source::Variable(_))) => true,
             _ => false,
         }
     })

@@ -6,7 +6,7 @@ use vt_planner::sharding::Refusal;
 use vt_sql::{Kind, LexOptions, Lexer, TokenKind};
 
 use super::alter::watches_alter;
-use super::deletes::{check_deletes, watches_delete};
+use super::writes::{check_writes, watches_write};
 use crate::analysis::prepare::{Source, source};
 use crate::analysis::{Analysis, analyse};
 use crate::backend::Failure;
@@ -67,7 +67,7 @@ impl NamedStatements<'_, '_> {
                 return Ok(NamedAction::Run(bound));
             }
             Kind::Execute { .. } => {
-                Box::pin(check_deletes(self.executor, sql)).await?;
+                Box::pin(check_writes(self.executor, sql)).await?;
                 "EXECUTE"
             }
             _ if known.remove(&key).is_some_and(|it| !it.is_on_server) => {
@@ -106,7 +106,7 @@ impl NamedStatements<'_, '_> {
         let is_watched = inner.first.kind == Kind::Ddl
             && watches_alter(self.executor.worker, self.executor.state, &text);
         let is_on_server = catalog.is_none() && !is_watched;
-        if is_on_server && !watches_delete(self.executor.state, &text) {
+        if is_on_server && !watches_write(self.executor.state, &text) {
             return Ok(NamedAction::Forward);
         }
         let bytes = |name: &[u8], sql: &[u8]| STATEMENT_BYTES_MIN.max(name.len() + sql.len());

@@ -9,7 +9,7 @@ use vt_wire::packet::{HEADER_LENGTH, Header};
 use vt_wire::prepared::{PARAMETER_COUNT_AVAILABLE, Parameters};
 use vt_wire::values::Value;
 
-use super::literal::Writer;
+use super::literal::{Writer, as_derived};
 use crate::error::RouterError;
 use crate::state::State;
 
@@ -25,7 +25,13 @@ pub struct Bound {
 
 /// Writes the parameter values of a COM_STMT_EXECUTE (`payload`) into `sql`, the text of prepared statement `id`.
 pub fn bind(state: &State, payload: &[u8], id: u32, sql: &[u8]) -> Result<Bound, RouterError> {
-    let (values, flags) = values(state, payload, id)?;
+    let (mut values, flags) = values(state, payload, id)?;
+    let types = state.statements.get(&id).map(|it| &it.derived_types);
+    for (value, derived) in values.iter_mut().zip(types.into_iter().flatten()) {
+        if let Some(converted) = as_derived(value, *derived) {
+            *value = converted;
+        }
+    }
     let length = sql.len();
     let (sql, values) = with_values(state, sql, &values);
     Ok(Bound {

@@ -28,13 +28,12 @@ use crate::analysis::reports::keep_reports;
 use crate::analysis::{Analysis, analyse};
 use crate::backend::sink::Goal;
 use crate::backend::{Failure, PreparedUse, Request};
-use crate::definitions::may_delete_from_several;
 use crate::error::RouterError;
 use crate::execute::has_limits;
 use crate::local::LocalReply;
 use crate::local::alter::OnlineAlter;
-use crate::local::deletes::check_deletes;
 use crate::local::engine::warn_of_engine;
+use crate::local::writes::{check_writes, may_need_check};
 use crate::observe::metrics::QueryKind;
 use crate::overload::work::Sort;
 use crate::pool::place::ServerPlace;
@@ -222,8 +221,8 @@ impl Session {
         {
             return Ok(Some(reply));
         }
-        if request.may_write && may_delete_from_several(sql, &self.state.common.lex) {
-            Box::pin(check_deletes(&mut self.executor(), sql)).await?;
+        if request.may_write && may_need_check(&self.state, sql) {
+            Box::pin(check_writes(&mut self.executor(), sql)).await?;
         }
         Ok(None)
     }

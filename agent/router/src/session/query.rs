@@ -22,14 +22,13 @@ use crate::analysis::{
 };
 use crate::backend::user_variable::read_variable;
 use crate::backend::{Request, Worker};
-use crate::definitions::may_delete_from_several;
 use crate::error::RouterError;
 use crate::execute::{ConsistentSnapshot, fetch_counts, has_limits};
 use crate::local::alter::watches_one_of;
-use crate::local::deletes::check_deletes;
 use crate::local::diagnostics::show_diagnostics;
 use crate::local::named_statements::{NamedAction, NamedStatements};
 use crate::local::vitess::answer_command;
+use crate::local::writes::{check_writes, may_need_check};
 use crate::local::xa::XaStatement;
 use crate::local::{LocalReply, LocalStatement, engine, keyspaces};
 use crate::net::socket::give_back;
@@ -79,8 +78,8 @@ impl Session {
         if self.state.leave_broken(end_of(analysis.plan), is_alone)? {
             return self.reply(LocalReply::Done, sequence).await;
         }
-        if may_need_delete_check(&analysis, sql, &self.state) {
-            Box::pin(check_deletes(&mut self.executor(), sql)).await?;
+        if may_need_write_check(&analysis, sql, &self.state) {
+            Box::pin(check_writes(&mut self.executor(), sql)).await?;
         }
         let is_named = is_alone && is_named_statement(&analysis.first.kind);
         if is_named && Box::pin(self.named_statement(incoming, &analysis)).await? {
@@ -265,7 +264,7 @@ impl Session {
     }
 
     /// For `PREPARE ... FROM @variable`: checks that the router supports the variable's SQL and that the user may run
-    /// it. In a multi-statement query the value is not known beforehand, so only administrators may do that.
+    /// it. In a multi-statement query that cannot be split, the value is not known beforehand, so only administrators may do that.
     async fn check_variable(&mut self, analysis: &Analysis, sql: &[u8]) -> Result<(), RouterError> {
         if analysis.first.rest.is_some() {
             return if self.state.is_administrator() {
@@ -451,8 +450,9 @@ fn is_named_statement(kind: &Kind) -> bool {
     )
 }
 
-fn may_need_delete_check(analysis: &Analysis, sql: &[u8], state: &State) -> bool {
+fn may_need_write_check(analysis: &Analysis, sql: &[u8], state: &State) -> bool {
     // A query with an upload is not split, even if one of its statements must be checked.
     analysis.uploads && analysis.first.rest.is_some()
-        || analysis.first.kind == Kind::Delete && may_delete_from_several(sql, &state.common.lex)
+        || !analysis.is_read_only && state.guarded_shard().is_some()
+        || analysis.first.kind == Kind::Delete && may_need_check(state, sql)
 }

@@ -309,6 +309,7 @@ impl SwitchFollower<'_> {
         if self.state.is_in_transaction() {
             self.known.switched.push(keyspace.name.to_string());
         }
+        self.note_temporary_tables(keyspace);
         self.known.before_switch = self.state.lease_target().map(Box::new);
         self.state.forget_places();
         let statements = self.state.statements.values_mut();

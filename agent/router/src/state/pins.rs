@@ -23,6 +23,8 @@ pub struct Pins {
     pub xa: Xa,
     /// The session has run LOCK TABLES, so it can use only the locked tables.
     pub has_table_locks: bool,
+    /// The session has created a temporary table, in any keyspace.
+    pub has_temporary_table: bool,
     /// The temporary tables in sharded keyspaces. The planner cannot find them in `information_schema`.
     pub temporary_tables: Vec<Arc<TemporaryTable>>,
 }

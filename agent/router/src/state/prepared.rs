@@ -29,6 +29,8 @@ pub struct Prepared {
     /// The lexer options with which the SQL was parsed.
     pub lex: LexOptions,
     pub parameters: u16,
+    /// The type that MySQL has derived for each parameter.
+    pub derived_types: Vec<u8>,
     /// The parameter types from the last execution that sent them, and the number of values.
     pub types: Vec<u8>,
     pub typed: u16,
@@ -62,6 +64,7 @@ impl Prepared {
             content: None,
             lex,
             parameters: 0,
+            derived_types: Vec::new(),
             types: Vec::new(),
             typed: 0,
             long_data: Vec::new(),

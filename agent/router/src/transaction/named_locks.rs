@@ -3,12 +3,13 @@
 //! set gets a second connection for them.
 
 use vt_proto::ids::ReplicaSetName;
+use vt_proto::user::Rights;
 use vt_sql::Traits;
 use vt_wire::scanner::Summary;
 
 use super::Transaction;
 use super::participants::{Joining, join, lend};
-use crate::backend::route::find_replica_set;
+use crate::backend::route::{find_replica_set, find_set};
 use crate::backend::sink::Sink;
 use crate::backend::{Failure, PreparedUse, Request, Worker, internal, settle, single};
 use crate::error::RouterError;
@@ -18,6 +19,33 @@ use crate::state::{LockChange, State, Visibility};
 #[must_use]
 pub fn concerns_lock(traits: Traits) -> bool {
     traits.intersects(Traits::ADVISORY_LOCK | Traits::ASKS_FOR_LOCK)
+}
+
+/// Refuses a lock that would not exclude the sessions of one of the user's keyspaces.
+fn check_place_without_database(
+    worker: &Worker,
+    state: &State,
+    request: &Request,
+) -> Result<(), RouterError> {
+    let snapshot = worker.topology.load();
+    let (place, _) = find_set(&snapshot, state, request)?;
+    let is_users = |name: &str| {
+        state
+            .known_user()
+            .is_none_or(|it| it.rights_within(name) != Rights::NONE)
+    };
+    let mut keyspaces = snapshot
+        .keyspaces
+        .iter()
+        .filter(|it| is_users(it.name.as_str()));
+    match keyspaces.find(|it| {
+        it.shards
+            .first()
+            .is_some_and(|it| it.replica_set != place.name)
+    }) {
+        Some(other) => Err(RouterError::LockWithoutDatabase(other.name.to_string())),
+        None => Ok(()),
+    }
 }
 
 impl Transaction {
@@ -41,6 +69,9 @@ impl Transaction {
         let has_trait = concerns_lock(request.traits);
         if !has_trait && state.pins.locks.is_empty() && self.lock_holder.is_none() {
             return Ok(false);
+        }
+        if has_trait && state.database().is_none() && request.schemas.is_empty() {
+            check_place_without_database(worker, state, request)?;
         }
         let sql = request.short_sql(state.common.capabilities);
         request.lock = sql

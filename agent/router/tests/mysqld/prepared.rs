@@ -113,7 +113,7 @@ async fn a_cursor_survives_another_execution_of_the_same_sql() {
     let fetch = |id: &[u8]| [id, &1u32.to_le_bytes()].concat();
     let mut run = |command, arguments: &[u8], answer| client.command(command, arguments, answer).0;
     for id in [&first, &second] {
-        let opened = run(CommandByte::STMT_EXECUTE, &execute(id), Answer::Results);
+        let opened = run(CommandByte::STMT_EXECUTE, &execute(id), Answer::Cursor);
         assert!(opened.status.contains(ServerStatus::CURSOR_EXISTS));
     }
     for id in [&first, &second, &first] {

@@ -102,7 +102,7 @@ fn cursor(client: &mut RawClient) {
     let id = &wire[5..9];
     let execute = [id, &[1, 1, 0, 0, 0]].concat();
     let opened = client
-        .command(CommandByte::STMT_EXECUTE, &execute, Answer::Results)
+        .command(CommandByte::STMT_EXECUTE, &execute, Answer::Cursor)
         .0;
     assert!(
         opened.status.contains(ServerStatus::CURSOR_EXISTS),

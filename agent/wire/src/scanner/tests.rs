@@ -259,10 +259,20 @@ fn an_incomplete_response_reports_its_last_packet_boundary() {
 #[test]
 fn a_response_that_opens_a_cursor_ends_without_rows() {
     let cursor = ServerStatus::CURSOR_EXISTS;
+    let head = |status| Wire::default().packet(&[1]).packet(b"\x03def").eof(status);
+    check(Answer::Cursor, OLD, head(cursor), "eof");
+    // The cursor of a stored program leaves the flag set, although rows follow.
     check(
         Answer::Results,
         OLD,
-        Wire::default().packet(&[1]).packet(b"\x03def").eof(cursor),
+        head(cursor).packet(b"\x011").eof(cursor),
+        "eof",
+    );
+    let of_call = head(cursor.with(ServerStatus::MORE_RESULTS));
+    check(
+        Answer::Cursor,
+        OLD,
+        of_call.packet(b"\x011").eof(cursor),
         "eof",
     );
     check(

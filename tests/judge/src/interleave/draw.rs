@@ -84,6 +84,7 @@ pub fn schedule(seed: u64, has_two_sets: bool) -> Schedule {
         Session {
             level: if dice.chance(85) { usual } else { other },
             is_autocommit: dice.chance(80),
+            has_safe_updates: dice.chance(4),
         }
     };
     let sessions = Vec::from_iter((0..count).map(session));

@@ -27,6 +27,7 @@ impl Level {
 pub struct Session {
     pub level: Level,
     pub is_autocommit: bool,
+    pub has_safe_updates: bool,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -124,7 +125,8 @@ impl fmt::Display for Session {
         let (level, autocommit) = (self.level.name(), u8::from(self.is_autocommit));
         write!(
             f,
-            "SET SESSION transaction_isolation = '{level}', autocommit = {autocommit}"
+            "SET SESSION transaction_isolation = '{level}', autocommit = {autocommit}, sql_safe_updates = {}",
+            u8::from(self.has_safe_updates)
         )
     }
 }

@@ -37,6 +37,8 @@ impl<V: Copy> Sorted<V> {
 pub struct Peculiarities {
     pub has_natural_join: bool,
     pub has_using: bool,
+    /// Each `MATCH ... AGAINST`.
+    pub searches: Vec<NodeId>,
     /// Whether it has a COLLATE, UNION, EXCEPT or INTERSECT.
     pub mixes_collations: bool,
     /// Whether a subquery aggregates outer columns. In `SELECT (SELECT SUM(t.a)) FROM t`, SUM belongs to the outer block.
@@ -205,6 +207,14 @@ impl<'a> Index<'a> {
             NodeKind::Call { function, .. } if function.is_aggregate() => {
                 let mut columns = tree.descendants(node).filter_map(|it| names.column(it));
                 found.has_outer_aggregate |= columns.any(|it| names.is_correlated(it));
+            }
+            NodeKind::Call { .. } => {
+                let name = tree
+                    .children(node)
+                    .next()
+                    .map(|it| tree.span(it).of(self.sql));
+                let is_search = name.is_some_and(|it| it.eq_ignore_ascii_case(b"MATCH"));
+                found.searches.extend(is_search.then_some(node));
             }
             NodeKind::Star if tree.children(node).count() == 2 => found.long_names.push(node),
             NodeKind::Column => {

@@ -99,6 +99,12 @@ impl<'s, 'a> Insert<'s, 'a> {
         self.statement.ignores()
     }
 
+    /// Whether the plan may take a row for new without locking its key, because a wrong guess makes the statement run again.
+    /// With IGNORE, an upsert would skip its row instead.
+    pub fn may_guess_new(&self) -> bool {
+        self.statement.catalog.repeats_upserts() && !(self.ignores() && self.updates().is_some())
+    }
+
     /// Whether a value that does not fit its column is an error.
     pub fn is_strict(&self) -> bool {
         self.statement.is_strict()

@@ -22,6 +22,18 @@ pub fn plain_syntax(statement: &Statement<'_>) -> PassResult {
         if tree.kind(node) == NodeKind::VindexHints {
             splices.replace(tree.span(node), Vec::new());
         }
+        // MySQL allows no derived table alone in parentheses.
+        let (span, mut inner) = (tree.span(node), tree.children(node));
+        if tree.kind(node) == NodeKind::Tables
+            && statement.text(node).starts_with(b"(")
+            && inner
+                .next()
+                .is_some_and(|it| tree.kind(it) == NodeKind::Table)
+            && inner.next().is_none()
+        {
+            splices.replace(Span::new(span.start, span.start + 1), " ");
+            splices.replace(Span::new(span.end - 1, span.end), " ");
+        }
     }
     // The syntax `TABLE t` does not allow replacing `t` by a union of shards.
     if splices.is_empty()

@@ -125,7 +125,7 @@ pub fn conflicts(insert: &Insert<'_, '_>, given: &mut InsertRows<'_>) -> PassRes
         return Ok(Unchanged);
     }
     let statement = insert.statement;
-    let is_optimistic = statement.catalog.repeats_upserts()
+    let is_optimistic = insert.may_guess_new()
         && (insert.vschema.owned_lookups().next().is_some() || !spanning_keys(insert)?.is_empty());
     let keys = keys(insert)?;
     let conflicts = Conflicts::of(insert, given, &keys, is_optimistic)?;

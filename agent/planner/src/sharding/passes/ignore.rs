@@ -1,15 +1,12 @@
 //! UPDATE IGNORE and DELETE IGNORE of rows for which the router has more to do than one shard's statement. A row that
 //! MySQL skips must leave no lookup entry, cascade or changed copy, so each row is changed alone and undone if it fails.
 
+use super::effects;
 use super::pass::{PassOutcome::Unchanged, PassResult, planned};
-use super::{lookup_writes, update_delete::sets_key};
 use crate::sharding::context::Statement;
 use crate::sharding::dml::by_key::Change;
-use crate::sharding::keys::duties::{Duties, Event};
-use crate::sharding::keys::related::KeyedTable;
 use crate::sharding::plan::key_steps::SkippableRow;
 use crate::sharding::plan::{Route, StepKind, WriteStep};
-use crate::sharding::refusal::Refusal;
 use crate::sharding::table::{RoutedTable, changed};
 
 pub fn run(statement: &Statement<'_>, all: &[RoutedTable<'_>]) -> PassResult {
@@ -20,7 +17,7 @@ pub fn run(statement: &Statement<'_>, all: &[RoutedTable<'_>]) -> PassResult {
     }
     let mut is_needed = false;
     for used in changed(statement, all) {
-        is_needed |= has_more_to_do(statement, used)?;
+        is_needed |= effects::reach_other_shards(statement, used)?;
     }
     if !is_needed {
         return Ok(Unchanged);
@@ -41,16 +38,4 @@ pub fn run(statement: &Statement<'_>, all: &[RoutedTable<'_>]) -> PassResult {
         }));
     }
     planned(Route::Steps(steps))
-}
-
-fn has_more_to_do(statement: &Statement<'_>, used: &RoutedTable<'_>) -> Result<bool, Refusal> {
-    let Some(table) = KeyedTable::of(statement, used) else {
-        return Ok(lookup_writes::is_affected(statement, used));
-    };
-    // Each copy has other children, so they would skip different rows.
-    let may_differ = used.is_copied && !table.keys()?.referencing.is_empty();
-    Ok(may_differ
-        || lookup_writes::is_affected(statement, used)
-        || sets_key(statement, used)?
-        || !Duties::of(&table, &Event::of(statement, used))?.is_empty())
 }

@@ -143,8 +143,8 @@ pub fn by_rows(insert: &Insert<'_, '_>, given: &mut InsertRows<'_>) -> PassResul
             for step in &mut steps {
                 step.inserts_one = step.counts;
             }
-            // Until the last attempt, a row that IGNORE skips counts as one that another session has overtaken.
-            if insert.ignores() && !insert.statement.catalog.repeats_upserts() {
+            // After a guess, a row that IGNORE skips counts as one that another session has overtaken.
+            if insert.ignores() && !insert.may_guess_new() {
                 steps = row_before_entries(steps);
             }
             planned(Route::Steps(steps))

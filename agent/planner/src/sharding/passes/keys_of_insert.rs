@@ -140,6 +140,9 @@ pub fn needs_conflicts(insert: &Insert<'_, '_>, given: &InsertRows<'_>) -> Resul
     } else if !keyed.duties.needs_rows() {
         return Ok(false);
     }
+    if insert.updates().is_some() && !insert.may_guess_new() && !keyed.duties.unique.is_empty() {
+        return Ok(true);
+    }
     let new = keyed.new_rows(given)?;
     for key in &keyed.duties.unique {
         if unique::may_be_elsewhere(&new, key)? {

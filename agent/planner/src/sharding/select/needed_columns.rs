@@ -8,6 +8,7 @@ use vt_sql::{
     syntax::{NodeId, NodeKind},
 };
 
+use super::text_search;
 use crate::sharding::catalog::column::{Column, ColumnKind};
 use crate::sharding::context::Statement;
 use crate::sharding::refusal::{Refusal, construct};
@@ -34,6 +35,7 @@ pub fn needed<'a>(
     let filters = index.filters_of(table.id).filter(|it| it.is_repeatable);
     let filters: Vec<NodeId> = filters.map(|it| it.condition).collect();
     let mut left_to_shards = table.reduction.subqueries.clone();
+    left_to_shards.extend(text_search::conditions(statement, table, &filters)?);
     let (peculiarities, mentions) = (index.peculiarities(), mentions(statement, table));
     let named = |mentions: &[Span]| {
         let found = BTreeSet::from_iter(mentions.iter().map(|it| it.name_of(statement.sql)));
@@ -76,7 +78,10 @@ pub fn needed<'a>(
             .iter()
             .any(keeps_filter_in_shards)
     };
-    left_to_shards.extend(filters.into_iter().filter(needs_more));
+    let more = filters
+        .into_iter()
+        .filter(|it| needs_more(it) && !left_to_shards.contains(it));
+    left_to_shards.extend(Vec::from_iter(more));
     if columns.is_empty() {
         // If no column is needed, select any one: COUNT(*) still needs the rows.
         columns.extend(all.first());

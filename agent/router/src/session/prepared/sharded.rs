@@ -32,7 +32,6 @@ impl Session {
         incoming: &mut Incoming,
         analysis: &mut Analysis,
     ) -> Result<Shaped, Failure> {
-        self.admission().check_shard(&analysis.first.kind)?;
         let rewriter = self.rewriter();
         if let Some(text) = rewriter.fill_facts(incoming.text(), analysis, false)? {
             incoming.replace_text(&text);

@@ -140,6 +140,18 @@ impl SwitchFollower<'_> {
         }
     }
 
+    /// Temporary tables stay in the old schemas. A statement that is meant for one would reach a permanent table of its name.
+    pub(super) fn note_temporary_tables(&mut self, keyspace: &KeyspaceRoute) {
+        let lease = self.state.lease.as_ref();
+        if let Some(lease) = lease.filter(|_| self.state.pins.has_temporary_table) {
+            self.known.left_behind.push(LeftBehind {
+                keyspace: keyspace.name.clone(),
+                at: lease.place.replica_set.clone(),
+                has_lost_locks: false,
+            });
+        }
+    }
+
     /// Releases the connection to a server that a keyspace has left, at the first command for that keyspace outside a
     /// transaction. The client gets one error about its lost session state, as after a failover.
     pub(super) fn leave_old_set(&mut self) {

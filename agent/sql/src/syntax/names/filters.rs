@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 
-use super::super::node::{Function, JoinKind, NodeId, NodeKind};
+use super::super::node::{Function, JoinKind, NodeId, NodeKind, Operator, Prefix};
 use super::super::tree::Tree;
 use super::walk::{Joined, Walker};
 use super::{BlockId, Condition, ConditionPlace, Filter, Owner, TableId};
@@ -90,13 +90,13 @@ impl Walker<'_> {
                 if is_here
                     && self.limits(*condition, table, block_id)
                     && self.is_before_nulls(*condition, table, block_id)
-                    && is_steady(self.tree, self.sql, condition.node)
+                    && is_test_of(self.tree, self.sql, condition.node, is_steady)
                 {
                     let condition = condition.node;
                     filters.push(Filter {
                         table,
                         condition,
-                        is_repeatable: is_repeatable(self.tree, self.sql, condition),
+                        is_repeatable: is_test_of(self.tree, self.sql, condition, is_repeatable),
                     });
                 }
             }
@@ -142,6 +142,40 @@ impl Walker<'_> {
             // The condition's own join adds its NULLs only after the condition is evaluated.
             asked.is_some_and(|asked| join.node == asked.node || !is_within(join, asked))
         })
+    }
+}
+
+/// Whether the expressions of a condition are fit. The score of MATCH depends on the table's other rows, but whether a row
+/// matches does not, unless the query is expanded.
+fn is_test_of(
+    tree: &Tree,
+    sql: &[u8],
+    condition: NodeId,
+    is_fit: fn(&Tree, &[u8], NodeId) -> bool,
+) -> bool {
+    let is_search = |node: NodeId| {
+        let (node, mut parts) = (tree.bare(node), tree.children(tree.bare(node)).skip(1));
+        let mode = || &sql[tree.span_of_children(node).map_or(0, |it| it.end)..tree.span(node).end];
+        matches!(tree.kind(node), NodeKind::Call { .. })
+            && function_name(tree, sql, node).eq_ignore_ascii_case(b"MATCH")
+            && !mode()
+                .windows(9)
+                .any(|it| it.eq_ignore_ascii_case(b"EXPANSION"))
+            && parts.all(|it| is_fit(tree, sql, it))
+    };
+    let node = tree.bare(condition);
+    let mut operands = tree.children(node);
+    match tree.kind(node) {
+        NodeKind::Operator(Operator::And | Operator::Or) | NodeKind::Prefix(Prefix::Not) => {
+            operands.all(|it| is_test_of(tree, sql, it, is_fit))
+        }
+        NodeKind::Operator(Operator::Greater)
+            if operands.next().is_some_and(is_search)
+                && operands.all(|it| tree.span(it).of(sql) == b"0") =>
+        {
+            true
+        }
+        _ => is_search(node) || is_fit(tree, sql, node),
     }
 }
 
