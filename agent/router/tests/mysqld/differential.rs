@@ -173,13 +173,19 @@ impl Side {
         let head = words.next().unwrap();
         let (number, flags) = head.split_once(':').unwrap_or((head, "0"));
         let mut arguments = self.statement(number).to_vec();
-        arguments.push(flags.parse().unwrap());
+        let flags: u8 = flags.parse().unwrap();
+        arguments.push(flags);
         arguments.extend(1_u32.to_le_bytes());
         let values: Vec<&str> = words.collect();
         if !values.is_empty() {
             self.put_values(&mut arguments, &values);
         }
-        self.ask(CommandByte::STMT_EXECUTE, &arguments, Answer::Results)
+        let answer = if flags & 1 == 0 {
+            Answer::Results
+        } else {
+            Answer::Cursor
+        };
+        self.ask(CommandByte::STMT_EXECUTE, &arguments, answer)
     }
 
     fn put_values(&self, out: &mut Vec<u8>, values: &[&str]) {

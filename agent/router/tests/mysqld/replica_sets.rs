@@ -207,12 +207,14 @@ async fn number(session: &mut Conn, sql: &str) -> Option<i64> {
 
 /// Checks that GET_LOCK() excludes a session without a transaction while the holder's is on the second replica set.
 async fn a_named_lock_has_one_holder(router: &TestRouter) {
-    for (database, table) in [("spread", "product"), ("", "stock.product")] {
+    let take = "SELECT GET_LOCK('job', 0)";
+    // Without a database, no replica set is the one where all other sessions look for the lock.
+    assert_eq!(code(connect(router, "").await.query_drop(take).await), 1235);
+    for (database, table) in [("spread", "product"), ("shop", "stock.product")] {
         let (mut first, mut other) = (
             connect(router, database).await,
             connect(router, database).await,
         );
-        let take = "SELECT GET_LOCK('job', 0)";
         let insert = format!("INSERT INTO {table} (id) VALUES (4)");
         run(&mut first, &["SET autocommit = 0", &insert]).await;
         assert_eq!(number(&mut first, take).await, Some(1), "{table}");

@@ -291,7 +291,11 @@ async fn prepared_statements(bed: &mut Testbed) {
     run(&mut bed.spread, "ALTER TABLE product DROP note").await;
     let mut shard = Conn::new(bed.router.options("spread:-40")).await.unwrap();
     assert_eq!(
-        code(shard.prep("INSERT INTO product (id) VALUES (?)").await),
+        code(
+            shard
+                .exec_drop("INSERT INTO product (id) VALUES (?)", (77,))
+                .await
+        ),
         1235
     );
 }
