@@ -96,6 +96,16 @@ async fn expect(conn: &mut Conn, query: &str, expected: i64) -> Result<()> {
     Ok(())
 }
 
+async fn end_holder_of_jobs(server: &mut Conn) -> Result<()> {
+    let holder = "SELECT processlist_id FROM performance_schema.data_locks JOIN performance_schema.threads \
+                  USING (thread_id) WHERE object_name = 'job'";
+    let id: u64 = eventually("jobs are locked", async || {
+        anyhow::Ok(server.query_first(holder).await?)
+    })
+    .await?;
+    run(server, &format!("KILL {id}")).await
+}
+
 pub async fn end_as_on_one_server(cluster: &LocalCluster) -> Result<()> {
     let entry =
         |name| format!(r#""{name}": {{"column_vindexes": [{{"column": "id", "name": "hash"}}]}}"#);
@@ -112,6 +122,7 @@ pub async fn end_as_on_one_server(cluster: &LocalCluster) -> Result<()> {
     scene().await?.upserts_a_row_that_comes_back().await?;
     scene().await?.loses_a_connection(false).await?;
     scene().await?.loses_a_connection(true).await?;
+    scene().await?.loses_the_locks_of_a_read().await?;
     scene().await?.loses_a_deadlock_for_the_counters().await?;
     scene()
         .await?
@@ -212,11 +223,7 @@ impl Scene {
         }
         let meanwhile = async {
             self.watchers.see_wait_for("job").await?;
-            let writer = "SELECT processlist_id FROM performance_schema.data_locks JOIN performance_schema.threads \
-                          USING (thread_id) WHERE object_name = 'job'";
-            let id: Option<u64> = self.servers[0].query_first(writer).await?;
-            let kill = format!("KILL {}", id.context("the waiter's connection")?);
-            run(&mut self.servers[0], &kill).await?;
+            end_holder_of_jobs(&mut self.servers[0]).await?;
             let change = format!("UPDATE job SET id = 11, n = {moved} WHERE id = 4; COMMIT");
             run(&mut self.holder, &change).await
         };
@@ -229,6 +236,25 @@ impl Scene {
             "{updated:?}, {committed:?}"
         );
         expect(&mut self.other, "SELECT SUM(n) FROM job", moved).await
+    }
+
+    /// Only its locks on gaps keep a row from moving to a shard that the read has already searched.
+    async fn loses_the_locks_of_a_read(&mut self) -> Result<()> {
+        self.hold_a_job().await?;
+        let meanwhile = async {
+            self.watchers.see_wait_for("job").await?;
+            end_holder_of_jobs(&mut self.servers[0]).await?;
+            run(
+                &mut self.holder,
+                "UPDATE job SET id = 3 WHERE id = 4; COMMIT",
+            )
+            .await
+        };
+        let read = self.other.query::<u64, _>("SELECT id FROM job FOR UPDATE");
+        let (found, done) = tokio::join!(read, meanwhile);
+        done?;
+        ensure!(!found.as_ref().is_ok_and(|it| it.len() != 2), "{found:?}");
+        Ok(())
     }
 
     /// The victim is the connection that reads the counters of moves, so no server rolls the statement back.
