@@ -251,6 +251,7 @@ async fn answer<S: Servers>(
             servers.watch_moves(rows).await?;
             Some(Answer::Nothing)
         }
+        Question::Trial(part) => Some(trial(servers, part).await?),
         Question::Snapshot => {
             servers.begin_snapshot(None).await?;
             Some(Answer::Nothing)
@@ -273,8 +274,18 @@ async fn begin_for<S: Servers>(servers: &mut S, question: &Question) -> Result<(
                 .begin(probe.fetches.first().map(|it| &it.part))
                 .await
         }
+        Question::Trial(part) => servers.begin(Some(part)).await,
         Question::Snapshot | Question::Estimates(_) => servers.begin(None).await,
         _ => Ok(()),
+    }
+}
+
+async fn trial<S: Servers>(servers: &mut S, part: &Part) -> Result<Answer, S::Error> {
+    match servers.write(Some(part), part.text.bytes.clone()).await {
+        Err(error) if S::error_code(&error) == Some(Refusal::UnsafeUpdate.code()) => {
+            Ok(Answer::Unusable)
+        }
+        done => done.map(|_| Answer::Nothing),
     }
 }
 

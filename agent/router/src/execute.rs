@@ -112,6 +112,8 @@ pub struct Context {
     may_be_overtaken: bool,
     /// Set while a statement runs that is repeated if rows change shards meanwhile.
     watches: Option<Box<Watches>>,
+    /// See [`Plan::relies_on_gaps`].
+    relies_on_gaps: bool,
     /// The failed attempt is undone, and the router's transaction stays open for the next one.
     keeps_transaction: bool,
     /// The generated ids, for use by the statements that the write's steps run.

@@ -37,7 +37,6 @@ use self::pending::Effect;
 use self::start::Start;
 use super::backend::sink::Sink;
 use super::backend::{Failure, Request, Target, Worker, settle, single};
-use super::error::RouterError;
 use super::state::variables::Mode;
 use super::state::{Broken, State, Visibility};
 
@@ -271,26 +270,18 @@ impl Transaction {
     }
 
     /// Like `release_others`, but their locks are free when it returns. With `own`, that rolls back meanwhile.
-    /// Returns the error of a connection that had already lost its locks.
-    pub async fn roll_back_others(
-        &mut self,
-        worker: &Worker,
-        own: Option<&mut State>,
-    ) -> Option<RouterError> {
-        let lost = &std::cell::Cell::new(None);
+    pub async fn roll_back_others(&mut self, worker: &Worker, own: Option<&mut State>) {
         let others = self.others.iter_mut().map(|it| &mut it.state);
         let open = own.into_iter().chain(others);
         let rollbacks = open.filter(|it| it.is_in_transaction()).map(|state| {
             Box::pin(async move {
-                if let Err(error) = branches::roll_back_alone(worker, state).await {
-                    lost.set(Some(error));
+                if branches::roll_back_alone(worker, state).await.is_err() {
                     settle::release(worker, state);
                 }
             })
         });
         parallel::finish(rollbacks.collect(), false).await;
         self.release_others(worker);
-        lost.take()
     }
 
     /// Rolls back everywhere. The client gets the error for `reason` until it ends the transaction itself.

@@ -184,7 +184,8 @@ impl Reach {
             Question::Probe(_)
             | Question::Snapshot
             | Question::LockLookup(_)
-            | Question::WatchMoves(_) => Answer::Nothing,
+            | Question::WatchMoves(_)
+            | Question::Trial(_) => Answer::Nothing,
             Question::Numbers { .. } => Answer::Numbers(1),
             Question::Rows(query)
             | Question::Lookup(query)

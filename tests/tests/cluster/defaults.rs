@@ -135,6 +135,7 @@ pub async fn are_safe(cluster: &LocalCluster) -> Result<()> {
     let ranked = "SELECT SUM(MATCH (title) AGAINST ('lantern') * id) FROM book JOIN author USING (id) GROUP BY name";
     expect(&mut split, ranked, Some(1235)).await?;
 
+    joins_are_safe_updates_if_they_have_keys(&mut split).await?;
     let mut shard = owner.connect(Some("split:c0-")).await?;
     for (sql, error) in [
         ("UPDATE book SET id = 1000", Some(1235)),
@@ -165,6 +166,24 @@ pub async fn are_safe(cluster: &LocalCluster) -> Result<()> {
         expect(&mut conn, reading, Some(1143)).await?;
     }
     imports_lose_nothing(cluster, &mut whole).await
+}
+
+/// One server may scan such small tables, and would then refuse them all.
+async fn joins_are_safe_updates_if_they_have_keys(conn: &mut Conn) -> Result<()> {
+    let join = "book JOIN author ON author.id = book.author";
+    expect(conn, "SET sql_safe_updates = 1; BEGIN", None).await?;
+    for condition in ["= 4", "IN (1, 20)", "IN (SELECT id FROM land WHERE id > 2)"] {
+        for write in [
+            format!("UPDATE {join} SET pages = 5, fee = 1"),
+            format!("DELETE book FROM {join}"),
+            "DELETE FROM book".to_owned(),
+        ] {
+            expect(conn, &format!("{write} WHERE book.id {condition}"), None).await?;
+        }
+    }
+    let unsafe_write = "DELETE FROM book WHERE pages IN (SELECT id + 1 FROM land)";
+    expect(conn, unsafe_write, Some(1175)).await?;
+    expect(conn, "ROLLBACK; SET sql_safe_updates = 0", None).await
 }
 
 async fn imports_lose_nothing(cluster: &LocalCluster, conn: &mut Conn) -> Result<()> {

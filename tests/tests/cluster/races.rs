@@ -122,7 +122,15 @@ pub async fn end_as_on_one_server(cluster: &LocalCluster) -> Result<()> {
     scene().await?.upserts_a_row_that_comes_back().await?;
     scene().await?.loses_a_connection(false).await?;
     scene().await?.loses_a_connection(true).await?;
-    scene().await?.loses_the_locks_of_a_read().await?;
+    for begin in ["DO 0", "BEGIN"] {
+        for sql in [
+            "SELECT id FROM job FOR UPDATE",
+            "UPDATE job SET n = n + 1",
+            "DELETE FROM job",
+        ] {
+            scene().await?.loses_its_locks(begin, sql).await?;
+        }
+    }
     scene().await?.loses_a_deadlock_for_the_counters().await?;
     scene()
         .await?
@@ -238,8 +246,8 @@ impl Scene {
         expect(&mut self.other, "SELECT SUM(n) FROM job", moved).await
     }
 
-    /// Only its locks on gaps keep a row from moving to a shard that the read has already searched.
-    async fn loses_the_locks_of_a_read(&mut self) -> Result<()> {
+    /// Only its locks on gaps keep a row from moving to a shard that the statement has already searched.
+    async fn loses_its_locks(&mut self, begin: &str, sql: &str) -> Result<()> {
         self.hold_a_job().await?;
         let meanwhile = async {
             self.watchers.see_wait_for("job").await?;
@@ -250,11 +258,18 @@ impl Scene {
             )
             .await
         };
-        let read = self.other.query::<u64, _>("SELECT id FROM job FOR UPDATE");
-        let (found, done) = tokio::join!(read, meanwhile);
+        let found = async {
+            run(&mut self.other, begin).await?;
+            let rows = self.other.query::<u64, _>(sql).await?;
+            anyhow::Ok(rows.len() as u64 + self.other.affected_rows())
+        };
+        let (found, done) = tokio::join!(found, meanwhile);
         done?;
-        ensure!(!found.as_ref().is_ok_and(|it| it.len() != 2), "{found:?}");
-        Ok(())
+        let is_right = found
+            .as_ref()
+            .map_or_else(|it| it.to_string().contains("9002"), |it| *it == 2);
+        ensure!(is_right, "{begin}; {sql}: {found:?}");
+        run(&mut self.other, "ROLLBACK").await
     }
 
     /// The victim is the connection that reads the counters of moves, so no server rolls the statement back.

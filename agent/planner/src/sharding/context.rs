@@ -52,7 +52,7 @@ pub fn with_context(
     }
     let last = [questions.key_steps.take(), questions.last_steps.take()].concat();
     let mut route = match (found?, last) {
-        (route, last) if last.is_empty() => route,
+        (route, last) if last.is_empty() && !questions.is_safe_update.get() => route,
         (route, last) => Route::Steps([route.into_steps()?, last].concat()),
     };
     if questions.must_insert.get() {
@@ -70,6 +70,8 @@ pub fn with_context(
     Ok(Plan {
         route,
         relies_on_locks: questions.relies_on_locks.get(),
+        relies_on_gaps: questions.relies_on_gaps.get(),
+        is_safe_update: questions.is_safe_update.get(),
         last_row_id: questions.last_row_id.get(),
         fetches: fetches.into_inner(),
         new_ids: questions.new_ids.take(),

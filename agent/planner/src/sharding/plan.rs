@@ -286,6 +286,10 @@ pub struct Plan {
     pub reads_clock: bool,
     /// Whether a foreign key relies on rows that the write only locks. Their servers must then confirm the commit too.
     pub relies_on_locks: bool,
+    /// Whether only its locks on gaps keep rows from moving to a replica set that the statement has searched already.
+    pub relies_on_gaps: bool,
+    /// Whether the write has met `sql_safe_updates` as a whole, so that its steps must not be held to that.
+    pub is_safe_update: bool,
     /// The AUTO_INCREMENT value of the last row of an INSERT into several shards. MySQL reports it if it generates none.
     pub last_row_id: Option<u64>,
     pub scatter: Scatter,
@@ -322,6 +326,8 @@ impl Plan {
             has_sequence: false,
             reads_clock: false,
             relies_on_locks: false,
+            relies_on_gaps: false,
+            is_safe_update: false,
             last_row_id: None,
             scatter: Scatter::default(),
             rows_expected: None,

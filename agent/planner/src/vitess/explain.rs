@@ -109,7 +109,7 @@ fn route(sql: &[u8], plan: &Plan, sets: &dyn Fn(usize) -> String) -> Operator {
                 Question::LockLookup(_) | Question::WatchMoves(_) => {
                     return Operator::new("LocksFirst");
                 }
-                Question::Estimates(_) => "EstimatesFirst",
+                Question::Estimates(_) | Question::Trial(_) => "EstimatesFirst",
                 Question::Snapshot | Question::Probe(_) => return Operator::new("JoinKeysFirst"),
             };
             asking(operator_type, question.subject())

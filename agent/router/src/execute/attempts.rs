@@ -71,7 +71,6 @@ impl Attempts<'_, '_> {
             if matches!(reply, Ok(Reply::EndOfRows(..))) && analysis.is_read_only {
                 return reply;
             }
-            let reply = self.unless_locks_were_lost(reply, analysis).await;
             // End any transaction that the router began for a query; it has nothing to commit. A write ends its own.
             let was_implicit =
                 !(keeps_transaction && repeats > 0) && self.executor.close_snapshot().await;
@@ -128,38 +127,9 @@ impl Attempts<'_, '_> {
         }
     }
 
-    /// Ends the transaction that the router began for a locking read over several replica sets. If one of them lost its
-    /// locks while another was still searching, a row may have moved there unseen, so the read fails.
-    async fn unless_locks_were_lost(
-        &mut self,
-        reply: Result<Reply, Failure>,
-        analysis: &Analysis,
-    ) -> Result<Reply, Failure> {
-        let Executor {
-            worker,
-            state,
-            transaction,
-            ..
-        } = self.executor;
-        let is_spread = transaction.is_implicit() && transaction.is_distributed();
-        if reply.is_err() || analysis.is_read_only || !is_spread {
-            return reply;
-        }
-        state.stop_interrupts();
-        match (
-            Box::pin(transaction.roll_back_others(worker, Some(state))).await,
-            reply,
-        ) {
-            (Some(lost), Ok(Reply::EndOfRows(_, next))) => {
-                Err(Failure::AnswerAfterPart(lost, next))
-            }
-            (Some(lost), Ok(Reply::Packets(_))) => Err(lost.into()),
-            (_, reply) => reply,
-        }
-    }
-
     fn end_attempt(&mut self) {
         self.executor.context.new_ids = None;
+        self.executor.context.relies_on_gaps = false;
         if let Some(mut watches) = self.executor.context.watches.take() {
             watches.end(self.executor.worker);
         }

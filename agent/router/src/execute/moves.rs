@@ -2,6 +2,7 @@
 //!
 //! It reads the table's counters of moves before its search and again after it, and is undone and repeated if they differ.
 //! So that it ends however many rows move, its last attempt keeps the counters locked, which holds up those commits.
+//! At the higher levels, locks on gaps stop such rows, as long as no connection of the statement is lost.
 
 use vt_planner::sharding::{MovingRows, NEUTRAL_SCHEMA, Refusal};
 use vt_proto::row_moves::MoveCounter;
@@ -130,8 +131,18 @@ impl Watcher<'_, '_> {
         failure.map_or(Ok(()), |it| Err(it.into()))
     }
 
-    /// Fails if rows have moved since the statement began to look for them. It ends the watch.
+    /// Fails if rows may have moved unseen since the statement began to look for them. It ends the watch.
     pub(super) async fn check_moves(&mut self) -> Result<(), Failure> {
+        let Executor {
+            worker,
+            state,
+            transaction,
+            context,
+            ..
+        } = self.executor;
+        if std::mem::take(&mut context.relies_on_gaps) {
+            Box::pin(transaction.confirm_locks(worker, state)).await?;
+        }
         let Some(watches) = self
             .executor
             .context

@@ -230,6 +230,7 @@ impl Executor<'_> {
             prepare(self, catalog, sql, locks).await?
         };
         self.state.relies_on_locks |= plan.relies_on_locks;
+        self.context.relies_on_gaps |= plan.relies_on_gaps;
         self.context.may_be_overtaken |= plan.route.may_be_overtaken();
         if let (Some(new), Route::Steps(_)) = (&plan.new_ids, &plan.route) {
             self.context.new_ids = Some(new.clone().into());
@@ -237,7 +238,8 @@ impl Executor<'_> {
 
         variables::check_assignments(catalog, statement.traits, &mut plan)?;
         // The router must answer itself if it has a transaction or a watch to end, or a generated id to report.
-        let is_unfinished = self.transaction.is_implicit() || self.context.is_watching();
+        let is_unfinished =
+            self.transaction.is_implicit() || self.context.is_watching() || plan.relies_on_gaps;
         let needs_router = writes && is_unfinished || plan.new_ids.is_some();
         plan.route = match plan.route {
             // The router has to add its own warning to the response.

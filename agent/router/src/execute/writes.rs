@@ -30,16 +30,20 @@ impl Executor<'_> {
             }]
         );
         let run = async |this: &mut Self| this.run_atomically(&steps, plan.new_ids.as_ref()).await;
+        let mut lifted: Vec<(&[u8], &[u8])> = Vec::new();
         // MySQL's own cascades ignore `max_join_size`.
-        let lifts_limit = steps
-            .iter()
-            .any(|it| matches!(it.what, StepKind::Cascade(_)))
-            && self.state.setting(b"max_join_size").is_some();
+        let cascades = |it: &WriteStep| matches!(it.what, StepKind::Cascade(_));
+        if steps.iter().any(cascades) && self.state.setting(b"max_join_size").is_some() {
+            lifted.push((b"sql_big_selects", b"ON"));
+        }
+        if plan.is_safe_update {
+            lifted.push((b"sql_safe_updates", b"OFF"));
+        }
         let write = async |this: &mut Self| {
-            if lifts_limit {
-                Box::pin(this.with_setting((b"sql_big_selects", b"ON"), run)).await
-            } else {
+            if lifted.is_empty() {
                 run(this).await
+            } else {
+                Box::pin(this.with_settings(&lifted, run)).await
             }
         };
         let mut changes = if plan.reads_clock && !is_single {
@@ -60,17 +64,18 @@ impl Executor<'_> {
         }
         let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
         let now = format!("{}.{:06}", now.as_secs(), now.subsec_micros());
-        self.with_setting((CLOCK, now.as_bytes()), write).await
+        self.with_settings(&[(CLOCK, now.as_bytes())], write).await
     }
 
-    /// Gives a session variable another value for all statements of `write`.
-    pub(super) async fn with_setting<T>(
+    /// Gives session variables other values for all statements of `write`.
+    pub(super) async fn with_settings<T>(
         &mut self,
-        (name, value): (&[u8], &[u8]),
+        settings: &[(&[u8], &[u8])],
         write: impl AsyncFnOnce(&mut Self) -> T,
     ) -> T {
         let before = Rc::clone(&self.state.common.settings);
-        Rc::make_mut(&mut self.state.common.settings).insert(name.to_vec(), value.to_vec());
+        let settings = settings.iter().map(|it| (it.0.to_vec(), it.1.to_vec()));
+        Rc::make_mut(&mut self.state.common.settings).extend(settings);
         // Drop the cached server choice: only then does a pinned connection receive the new settings.
         self.state.forget_places();
         let done = write(self).await;
@@ -204,6 +209,8 @@ impl Executor<'_> {
             Err(Failure::Answer(error)) => error.sql_state().starts_with(b"23"),
             Err(_) => false,
         };
+        // The commit that follows at once confirms the locks.
+        self.context.relies_on_gaps &= done.is_err() || !self.transaction.is_implicit();
         if may_be_wrong {
             Watcher { executor: self }.check_moves().await?;
         }
@@ -223,7 +230,7 @@ impl Executor<'_> {
             })
         {
             // No savepoint is needed: MySQL itself rolls back a single statement that fails.
-            return run_steps(self, steps, new_ids).await;
+            return self.run_watched(steps, new_ids).await;
         }
         Undo { executor: self }
             .statement(async |this| this.run_watched(steps, new_ids).await)

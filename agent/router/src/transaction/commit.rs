@@ -2,12 +2,15 @@
 //! The participants then commit in two phases if they can and must. Otherwise they commit in the order in which they
 //! joined, and a failure between two that have written leaves a partly committed transaction.
 
+use std::cell::RefCell;
+
 use vt_agent_core::atomic_commit::{Participant as Member, Protocol, protocol};
 use vt_sql::{Kind, Scope, Traits, classify, unquote};
 use vt_wire::error_code::SYNTAX_ERROR;
 use vt_wire::scanner::Summary;
 
 use super::branches::{commit_alone, end, rows_of_step, step};
+use super::parallel::finish;
 use super::two_phases::Plan;
 use super::{COMMIT, ROLLBACK, Transaction, first_name};
 use crate::backend::sink::Sink;
@@ -271,6 +274,35 @@ impl Transaction {
             return Err(lost);
         }
         Ok(())
+    }
+
+    /// Fails, and rolls back everywhere, unless each replica set still has the transaction and so its locks.
+    pub async fn confirm_locks(
+        &mut self,
+        worker: &Worker,
+        own: &mut State,
+    ) -> Result<(), RouterError> {
+        own.stop_interrupts();
+        let lost = &RefCell::new(None);
+        let members = self.others.iter_mut().filter(|it| !it.is_side_connection);
+        let all = members.map(|it| &mut it.state).chain([&mut *own]);
+        let checks = all.filter(|it| it.is_in_transaction()).map(|state| {
+            let replica_set = first_name(state);
+            Box::pin(async move {
+                if !can_commit(worker, state, true).await {
+                    lost.replace(Some(replica_set));
+                }
+            })
+        });
+        finish(checks.collect(), false).await;
+        let Some(replica_set) = lost.take() else {
+            return Ok(());
+        };
+        let error = RouterError::TransactionLost {
+            replica_set: replica_set.clone(),
+        };
+        self.abort(worker, own, Broken::Replaced { replica_set });
+        Err(error)
     }
 
     /// Commits the separate transactions on lookup vindex tables. If one fails, the client's is rolled back.

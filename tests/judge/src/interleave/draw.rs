@@ -59,18 +59,7 @@ pub fn schedule(seed: u64, has_two_sets: bool) -> Schedule {
     let mut dice = Dice::new(seed);
     let acts = acts(&mut dice);
     let has = |role| acts.iter().any(|it| it.1 == Run(role));
-    let is_child = |it: &Table| it.parent.is_some();
-    let moves_alone = |it: &Table| it.place == Place::ShardedBy("k") && is_child(it);
-    let subject = match dice.below(10) {
-        _ if has(Uproot) => subject(&mut dice, moves_alone),
-        0..4 if has(Move) => subject(&mut dice, |it| it.place == Place::ShardedBy("k")),
-        4..6 if has(Move) => subject(&mut dice, moves_alone),
-        0..4 if has(Depend) => subject(&mut dice, is_child),
-        0..4 if has(Sweep) => subject(&mut dice, |it| it.place == Place::Reference),
-        8.. if has(Add) => subject(&mut dice, Table::is_numbered),
-        9 if has(Change) => subject(&mut dice, |it| matches!(it.place, Place::WithLookup(_))),
-        _ => subject(&mut dice, |_| true),
-    };
+    let subject = subject_for(&mut dice, has);
     // Without gap locks, the most can happen behind a statement that waits.
     let levels = if has(Hold) && (has(Sweep) || has(Uproot)) && dice.chance(50) {
         &LEVELS[..4]
@@ -84,10 +73,10 @@ pub fn schedule(seed: u64, has_two_sets: bool) -> Schedule {
         Session {
             level: if dice.chance(85) { usual } else { other },
             is_autocommit: dice.chance(80),
-            has_safe_updates: dice.chance(4),
+            has_safe_updates: dice.chance(6),
         }
     };
-    let sessions = Vec::from_iter((0..count).map(session));
+    let mut sessions = Vec::from_iter((0..count).map(session));
     let mut writer = Writer::new(dice, subject);
     let snapshot_sets = Vec::from_iter(sessions.iter().map(|_| writer.dice.below(2)));
     let (mut steps, mut has_all_snapshots) = (Vec::<Step>::new(), vec![false; count]);
@@ -121,10 +110,35 @@ pub fn schedule(seed: u64, has_two_sets: bool) -> Schedule {
         has_all_snapshots[number] &= act != End;
         steps.push(Step::new(number, kind, sql.to_owned()));
     }
+    allow_joins(&mut sessions, &steps);
     Schedule {
         tables,
         sessions,
         steps,
+    }
+}
+
+/// Whether `sql_safe_updates` forbids a join depends on its plan, and so on statistics, which no two runs share.
+fn allow_joins(sessions: &mut [Session], steps: &[Step]) {
+    for step in steps.iter().filter(|it| it.kind == Kind::Write) {
+        let joins = step.sql.contains(" JOIN ") || step.sql.contains(" (SELECT ");
+        sessions[step.session].has_safe_updates &= !joins;
+    }
+}
+
+/// A table on which the roles that the schedule `has` can meet.
+fn subject_for(dice: &mut Dice, has: impl Fn(Role) -> bool) -> &'static Table {
+    let is_child = |it: &Table| it.parent.is_some();
+    let moves_alone = |it: &Table| it.place == Place::ShardedBy("k") && is_child(it);
+    match dice.below(10) {
+        _ if has(Uproot) => subject(dice, moves_alone),
+        0..4 if has(Move) => subject(dice, |it| it.place == Place::ShardedBy("k")),
+        4..6 if has(Move) => subject(dice, moves_alone),
+        0..4 if has(Depend) => subject(dice, is_child),
+        0..4 if has(Sweep) => subject(dice, |it| it.place == Place::Reference),
+        8.. if has(Add) => subject(dice, Table::is_numbered),
+        9 if has(Change) => subject(dice, |it| matches!(it.place, Place::WithLookup(_))),
+        _ => subject(dice, |_| true),
     }
 }
 

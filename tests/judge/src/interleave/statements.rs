@@ -326,7 +326,8 @@ impl Writer {
             _ => self.dice.word(&["n", "n", "n", "n", "k", "k", "p", "id"]),
         };
         let change = match column {
-            "id" if table.is_numbered() => "id = id + 1000".to_owned(),
+            // A higher id could meet a generated one, and SQL does not promise which those are.
+            "id" if table.is_numbered() => "id = -id".to_owned(),
             "n" if self.role == Role::Depend && self.dice.chance(25) => {
                 format!("n = n + 1, n = n + {}", self.subquery(other))
             }

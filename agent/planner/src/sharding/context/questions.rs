@@ -5,6 +5,7 @@ use std::cell::{Cell, RefCell};
 use crate::sharding::catalog::column::Column;
 use crate::sharding::catalog::sequence::Sequence;
 use crate::sharding::limits::ROWS_ASKED_MAX;
+use crate::sharding::plan::Part;
 use crate::sharding::plan::moves::MovingRows;
 use crate::sharding::plan::probe::{Estimate, Explain, Probe};
 use crate::sharding::plan::query::Query;
@@ -22,12 +23,14 @@ pub struct QuestionLog<'a> {
     count: Cell<usize>,
     /// The first question that has no answer yet.
     open: RefCell<Option<Question>>,
-    /// The names of the passes that acted. Like the next four fields, it is copied to [`crate::sharding::Plan`].
+    /// The names of the passes that acted. Like the next seven fields, it is copied to [`crate::sharding::Plan`].
     pub passes: RefCell<Vec<&'static str>>,
     pub new_ids: RefCell<Option<NewIds>>,
     pub has_sequence: Cell<bool>,
     pub reads_clock: Cell<bool>,
     pub relies_on_locks: Cell<bool>,
+    pub relies_on_gaps: Cell<bool>,
+    pub is_safe_update: Cell<bool>,
     pub last_row_id: Cell<Option<u64>>,
     /// Whether the write's own statements run with `foreign_key_checks` off.
     pub skips_key_checks: Cell<bool>,
@@ -58,6 +61,8 @@ impl<'a> QuestionLog<'a> {
             has_sequence: Cell::default(),
             reads_clock: Cell::default(),
             relies_on_locks: Cell::default(),
+            relies_on_gaps: Cell::default(),
+            is_safe_update: Cell::default(),
             last_row_id: Cell::default(),
             skips_key_checks: Cell::default(),
             key_checks_hint: Cell::default(),
@@ -155,6 +160,10 @@ impl<'a> QuestionLog<'a> {
 
     pub fn watch_moves(&self, rows: MovingRows) -> Result<(), Refusal> {
         self.ask(Question::WatchMoves(rows), true).map(drop)
+    }
+
+    pub fn is_safe(&self, part: Part) -> Result<bool, Refusal> {
+        Ok(*self.ask(Question::Trial(part), true)? == Answer::Nothing)
     }
 
     /// Makes all later reads of the statement use one snapshot.

@@ -110,14 +110,18 @@ pub fn routing<'a>(statement: &Statement<'a>, all: &mut [RoutedTable<'a>]) -> Pa
 
 /// Has the caller watch for rows that change shards, where no gap lock stops them; see `plan::moves`.
 pub fn watch_moves<'a>(statement: &Statement<'a>, all: &mut [RoutedTable<'a>]) -> PassResult {
-    if statement.catalog.isolation() > Isolation::ReadCommitted {
-        return Ok(Unchanged);
-    }
+    let has_gap_locks = statement.catalog.isolation() > Isolation::ReadCommitted;
     let mut watched = BTreeMap::<_, (&RoutedTable<'_>, BTreeSet<usize>)>::new();
     for used in all.iter().filter(|it| it.shards.len() > 1) {
         let columns = used.sharding_columns();
         let is_locked = statement.source().lock(used.id).is_some();
         if columns.is_empty() || !(is_locked || table::is_unlocked_source(statement, used)) {
+            continue;
+        }
+        if has_gap_locks {
+            let sets = used.shards.iter().map(|it| used.keyspace.shards[*it].set);
+            let spans_sets = sets.clone().min() != sets.max();
+            (statement.questions.relies_on_gaps).update(|it| it || is_locked && spans_sets);
             continue;
         }
         // A row that leaves one of the listed primary keys for another is a new row on one server too.

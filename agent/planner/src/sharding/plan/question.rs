@@ -1,5 +1,6 @@
 //! The questions that the planner asks before it can finish a plan, and the caller's answers to them.
 
+use super::Part;
 use super::moves::MovingRows;
 use super::probe::{Estimate, Explain, Probe};
 use super::query::Query;
@@ -29,6 +30,8 @@ pub enum Question {
     LockLookup(Vec<Vec<u8>>),
     /// The statement is about to lock rows in several shards, and is only right if no such row moves until it ends.
     WatchMoves(MovingRows),
+    /// Run a write that changes no row. It is [`Answer::Unusable`] if `sql_safe_updates` forbids it.
+    Trial(Part),
     /// Make all further reads of the statement use one snapshot on each replica set.
     Snapshot,
     /// Read a table's join keys. This implies [`Question::Snapshot`].
@@ -74,9 +77,9 @@ impl Question {
             | Question::Attempt(query)
             | Question::Uncommitted(query)
             | Question::Lookup(query) => &query.sql,
-            Question::Types(TypeProbe { part, .. }) | Question::Estimates(Explain { part, .. }) => {
-                &part.text.bytes
-            }
+            Question::Types(TypeProbe { part, .. })
+            | Question::Estimates(Explain { part, .. })
+            | Question::Trial(part) => &part.text.bytes,
             Question::LockLookup(statements) => statements.first().map_or(&[], Vec::as_slice),
             Question::Probe(probe) => probe.fetches.first().map_or(&[], |it| &it.part.text.bytes),
             Question::WatchMoves(rows) => &rows.table,

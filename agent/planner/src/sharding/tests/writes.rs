@@ -134,6 +134,11 @@ fn describe(sql: &str, given: &[&str]) -> String {
                 answers.add(question.clone(), Answer::Nothing);
                 continue;
             }
+            Question::Trial(part) => {
+                shown += &format!("? try: {}\n", String::from_utf8_lossy(&part.text.bytes));
+                answers.add(question.clone(), Answer::Nothing);
+                continue;
+            }
             Question::WatchMoves(rows) => {
                 shown += &format!("? watch moves: {}\n", String::from_utf8_lossy(&rows.table));
                 answers.add(question.clone(), Answer::Nothing);

@@ -224,7 +224,7 @@ impl<'a> DdlRun<'_, 'a> {
             async |executor: &mut Executor<'a>| Box::pin(executor.at_one_time(define)).await;
         if skips_checks {
             self.executor
-                .with_setting((b"foreign_key_checks", b"OFF"), define)
+                .with_settings(&[(b"foreign_key_checks", b"OFF")], define)
                 .await
         } else {
             define(self.executor).await
