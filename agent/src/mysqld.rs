@@ -45,9 +45,10 @@ pub mod version;
 
 mod accounts;
 mod template;
+mod time_zones;
 
 pub(crate) use accounts::{
-    REPLICATION_RIGHTS, after_restore, app_account, app_commit_grants, clone_account,
+    APP_TABLES, REPLICATION_RIGHTS, after_restore, app_account, app_commit_grants, clone_account,
     stream_account,
 };
 

@@ -112,6 +112,8 @@ pub fn routes(
     let records = RecordsServer::new(records::Records::new(node.clone(), stop.clone()));
     let backups = BackupsServer::new(backups::Backups::new(node.clone(), stores));
     let workflows = workflows::Workflows::new(node.clone(), streams.clone(), routers.clone());
+    let checking = workflows.clone().keep_checking_keys();
+    tokio::spawn(stop.clone().run_until_cancelled_owned(checking));
     let for_agents = AgentServices {
         node: node.clone(),
         streams,

@@ -206,6 +206,8 @@ pub struct Report {
     /// The tablet's data must be replaced by a clone of the primary, and has not been yet.
     pub awaits_copy: bool,
     pub schema_results: Vec<SchemaResult>,
+    /// It is a primary that has yet to create a schema of its desired state.
+    pub lacks_schemas: bool,
     /// The reason why the agent makes no progress towards the desired state, if any.
     pub blocked: Option<String>,
     /// Free space of the data directory's file system.
@@ -274,6 +276,7 @@ impl Report {
             amnesiac: false,
             awaits_copy: false,
             schema_results: Vec::new(),
+            lacks_schemas: false,
             blocked: None,
             disk_free_bytes: None,
             silent: None,

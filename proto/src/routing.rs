@@ -56,6 +56,8 @@ pub struct KeyspaceRoute {
     pub layouts: Vec<crate::wire::LoggedLayout>,
     /// The most recent cut-over of a schema change or sharding workflow.
     pub last_switch: Option<crate::wire::WorkflowSwitch>,
+    /// A schema change is altering columns in the shards, so routers must not cache them.
+    pub is_changing_columns: bool,
     /// Copied from the keyspace's record.
     pub online_ddl: bool,
     /// Copied from the keyspace's record.

@@ -80,7 +80,7 @@ class Restores:
     def replica_sets(self) -> None:
         """Takes back a write that the plain server never gets."""
         world, moment = self.world, self.remember()
-        commands = [("restore", "replica-set", it, moment.option, "--replace") for it in world.replica_sets()]
+        commands = [("restore", "replica-set", it, moment.option, "--replace", "--accept-partial-keyspaces") for it in world.replica_sets()]
         for command in commands:
             world.vtctl(*command, "--dry-run")
         with world.reader() as session:

@@ -23,7 +23,7 @@ use crate::{
     tables::{NEUTRAL_SESSION, Table},
     zone::FirstWrite,
 };
-use vt_sql::{IgnoreCase, splice::quoted_name};
+use vt_sql::{IgnoreCase, splice::quoted_name, value::string};
 
 /// The name prefix of restored tables until all of them are complete.
 const UNFINISHED: &str = "_vt_restoring_";
@@ -70,6 +70,7 @@ pub async fn restore_beside(
         switches::repair_all(&mut scratch.connection).await?;
         let moves = order.moves(&mut scratch.connection).await?;
         let copied = copy_all(order, &moves, &mut scratch.connection, progress).await;
+        let ties = order.ties(&mut scratch.connection).await;
         scratch.kill().await;
         if copied.is_err()
             && let Ok(mut live) = order.into.connect().await
@@ -79,7 +80,13 @@ pub async fn restore_beside(
         }
         (restored.tables, restored.rows, restored.check_ms) =
             (moves.len() as u64, copied?, lap(&mut clock));
-        Ok(restored)
+        match ties?.join("; ") {
+            ties if ties.is_empty() => Ok(restored),
+            ties => Err(BackupError::Copy(format!(
+                "all rows were restored, but not the foreign keys and triggers, which would act on the live tables. Add them \
+                 again after you have put a table back: {ties}"
+            ))),
+        }
     })
     .await
 }
@@ -175,6 +182,44 @@ impl Beside {
         }
     }
 
+    /// The foreign keys and triggers of the tables that were asked for by name, as SQL.
+    async fn ties(&self, scratch: &mut Connection) -> Result<Vec<String>> {
+        let text = |it: &String| string("utf8mb4", it.as_bytes());
+        let (Some((schema, _)), false) = (self.schemas.first(), self.tables.is_empty()) else {
+            return Ok(Vec::new());
+        };
+        let (schema, tables) = (
+            text(schema),
+            Vec::from_iter(self.tables.iter().map(text)).join(", "),
+        );
+        let name = |column: &str| format!("'`', REPLACE({column}, '`', '``'), '`'");
+        let list =
+            |column: &str| format!("GROUP_CONCAT({} ORDER BY k.ordinal_position)", name(column));
+        let keys = format!(
+            "SELECT CONCAT('ALTER TABLE ', {}, ' ADD FOREIGN KEY (', {}, ') REFERENCES ', {}, \
+             ' (', {}, ') ON DELETE ', r.delete_rule, ' ON UPDATE ', r.update_rule) \
+             FROM information_schema.referential_constraints AS r JOIN information_schema.key_column_usage AS k \
+             USING (constraint_schema, constraint_name, table_name) \
+             WHERE r.constraint_schema = {schema} AND r.table_name IN ({tables}) AND k.referenced_column_name IS NOT NULL \
+             GROUP BY r.constraint_name, r.table_name, r.referenced_table_name, r.delete_rule, r.update_rule",
+            name("r.table_name"),
+            list("k.column_name"),
+            name("r.referenced_table_name"),
+            list("k.referenced_column_name")
+        );
+        let triggers = format!(
+            "SELECT CONCAT('the trigger ', {}, ' of ', {}) FROM information_schema.triggers \
+             WHERE trigger_schema = {schema} AND event_object_table IN ({tables})",
+            name("trigger_name"),
+            name("event_object_table")
+        );
+        Ok([
+            scratch.column(&keys).await?,
+            scratch.column(&triggers).await?,
+        ]
+        .concat())
+    }
+
     async fn drop_unfinished(&self, live: &mut Connection) -> Result<()> {
         for table in Table::all(live).await? {
             if self.writes_into(&table) && table.name.starts_with(UNFINISHED) {
@@ -200,12 +245,20 @@ async fn copy_all(
         return Err(taken(&clash.to));
     }
     order.drop_unfinished(live).await?;
-    for (_, to) in &order.schemas {
-        live.run(&format!(
-            "CREATE DATABASE IF NOT EXISTS {}",
-            quoted_name(to)
-        ))
-        .await?;
+    for (from, to) in &order.schemas {
+        let name = quoted_name(to);
+        live.run(&format!("CREATE DATABASE IF NOT EXISTS {name}"))
+            .await?;
+        let collation = format!(
+            "SELECT default_collation_name FROM information_schema.schemata WHERE schema_name = {}",
+            string("utf8mb4", from.as_bytes())
+        );
+        if let [collation] = &scratch.column(&collation).await?[..]
+            && present.iter().all(|it| it.schema != *to)
+        {
+            live.run(&format!("ALTER DATABASE {name} COLLATE {collation}"))
+                .await?;
+        }
     }
     progress.begin("copying rows", 0);
     let Some(first) = moves.first() else {

@@ -62,6 +62,7 @@ pub fn report(
         awaits_copy: persisted.clone_reason.is_some(),
         server_uuid: uuid,
         schema_results: schema_results(server, memory, desired),
+        lacks_schemas: lacks_schemas(server, desired),
         blocked: step.blocked.clone(),
         disk_free_bytes: observed.disk_free_bytes,
         write_probe: observed.write_probe.clone(),
@@ -159,6 +160,16 @@ fn replication(channel: &Channel, memory: &Memory) -> Replication {
         stuck: memory.is_stuck(),
         applier_error: channel.sql_error.as_ref().map(text),
     }
+}
+
+fn lacks_schemas(server: Option<&Server>, desired: Option<&Desired>) -> bool {
+    let Some(Goal::Primary { schemas, .. }) = desired.map(|it| &it.goal) else {
+        return false;
+    };
+    let known = server.and_then(|it| it.schemas.as_ref());
+    !schemas
+        .iter()
+        .all(|name| known.is_some_and(|it| it.present.contains(name)))
 }
 
 /// The outcome of each requested schema change that has finished in all its schemas on this server.

@@ -218,6 +218,11 @@ pub trait Servers {
 
     fn is_autocommit(&self) -> bool;
 
+    /// Whether a new vschema would arrive now.
+    fn hears_of_vschemas(&self) -> bool {
+        true
+    }
+
     /// Whether the client counts the rows that an UPDATE matches as affected, and not only those that it changes.
     fn counts_matched_rows(&self) -> bool {
         false

@@ -10,6 +10,7 @@
 //! - [`load_data`] reads the rows of LOAD DATA.
 
 pub mod ddl;
+mod directive;
 pub mod load_data;
 pub mod metadata;
 mod rows;

@@ -9,7 +9,7 @@ use vt_sql::{
     cursor::{Cursor, Item},
     splice::quoted,
     string_value, unquote,
-    value::hex,
+    value::{Form, hex},
 };
 
 use self::fields::{Field, Format};
@@ -33,6 +33,8 @@ pub struct LoadData {
     targets: Vec<Target>,
     /// For each column or variable that a field is loaded into, whether it is a column with a character set.
     is_text: Vec<bool>,
+    /// For each of them, what it gets if the line lacks its field.
+    missing: Vec<&'static str>,
     /// The columns of SET, with their expressions.
     computed: Vec<(Vec<u8>, Vec<Piece>)>,
     has_backslash_escapes: bool,
@@ -214,6 +216,15 @@ impl Parser<'_> {
     }
 }
 
+/// MySQL gives a column without a field its default only if that is NULL.
+fn without_field(column: &Column) -> Option<&'static str> {
+    match column.form {
+        _ if column.is_numbered || column.default.as_deref() == Some("NULL") => None,
+        Form::Timestamp if !column.is_nullable => Some("NOW()"),
+        _ => column.implicit_value(),
+    }
+}
+
 impl Target {
     fn variable(written: &[u8]) -> Self {
         Target::Variable(unquote(&written[1..]).to_ascii_lowercase())
@@ -285,6 +296,7 @@ impl LoadData {
             lines_to_skip,
             targets,
             is_text: Vec::new(),
+            missing: Vec::new(),
             computed,
             has_backslash_escapes: !options.no_backslash_escapes,
             key: None,
@@ -330,10 +342,16 @@ impl LoadData {
             }
             *target = Target::Variable(Vec::new());
         }
-        let is_text = |target: &Target| {
-            columns.iter().any(|it| !it.collation.is_empty() && matches!(target, Target::Column(name) if name.eq_ignore_case(it.name.as_bytes())))
+        let column = |target: &Target| {
+            let is_it = |it: &&Column| matches!(target, Target::Column(name) if name.eq_ignore_case(it.name.as_bytes()));
+            columns.iter().find(is_it)
         };
-        self.is_text = self.targets.iter().map(is_text).collect();
+        let is_text = |it: &Column| !it.collation.is_empty();
+        let targets = self.targets.iter().map(column);
+        self.is_text = targets.clone().map(|it| it.is_some_and(is_text)).collect();
+        self.missing = targets
+            .map(|it| it.and_then(without_field).unwrap_or("DEFAULT"))
+            .collect();
         Ok(())
     }
 
@@ -424,7 +442,7 @@ impl LoadData {
         {
             match fields.get(index) {
                 Some(field) => self.put_value(field, self.is_text[index], sql),
-                None => sql.extend_from_slice(b"DEFAULT"),
+                None => sql.extend_from_slice(self.missing[index].as_bytes()),
             }
             sql.push(b',');
         }
@@ -489,7 +507,7 @@ mod tests {
         let sql = r#"LOAD DATA LOCAL INFILE 'f' INTO TABLE k.t FIELDS TERMINATED BY ',' OPTIONALLY ENCLOSED BY '"' LINES TERMINATED BY '\r\n' IGNORE 1 LINES"#;
         let file =
             "a,b\r\n1,\"x,\"\"y\r\n\"\r\n\\N,NULL\r\n\"NULL\",\"a\"b\"\r\n3\r\n4,é,5".as_bytes();
-        let expected = "('1',_utf8mb4 x'782c22790d0a'),(NULL,NULL),('NULL','a\"b'),('3',DEFAULT),('4',_utf8mb4 x'c3a9')";
+        let expected = "('1',_utf8mb4 x'782c22790d0a'),(NULL,NULL),('NULL','a\"b'),('3',''),('4',_utf8mb4 x'c3a9')";
         let head = "INSERT IGNORE INTO `k`.`t` (`a`,`b`) VALUES ";
         for cut in 0..file.len() {
             let mut load = load(sql);
@@ -515,7 +533,7 @@ mod tests {
     #[test]
     fn surplus_fields_and_the_end_of_the_file_are_read_as_mysql_reads_them() {
         for (escape, file, expected) in [
-            ("", "1,x\n2,", "('1','x'),('2',DEFAULT)"),
+            ("", "1,x\n2,", "('1','x'),('2','')"),
             ("", "1,x,\"n\n7,z\"\n", "('1','x'),('7','z\"')"),
             ("\"", "1,x,\"n\"\n2,y\n3,z\n", "('1','x'),('3','z')"),
             ("\"", "1,\"x \"\"y\"\"\"", "('1','\"x \"y\"\"')"),

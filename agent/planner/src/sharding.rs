@@ -44,6 +44,7 @@ use vt_sql::{LexOptions, syntax::Modes};
 
 use self::context::with_context;
 
+pub use self::sql::select_item::with_names_of_parameters;
 pub use catalog::column::{Column, ColumnKind};
 pub use catalog::details::{Details, NEUTRAL_SCHEMA, Trigger, View};
 pub use catalog::keys::{ForeignKey, Keys, UniqueKey};
@@ -74,6 +75,7 @@ pub use prepare::shape;
 pub use refusal::Refusal;
 pub use rules::Rules;
 pub use scatter_template::ScatterTemplate;
+pub use select::repeated_hour::MAY_CHANGE_OFFSET;
 pub use select::vindex_query::{ShardRange, VindexQuery};
 pub use template::{Skeleton, Template};
 

@@ -12,7 +12,6 @@
 //! ```
 
 mod command;
-mod directive;
 mod explain;
 mod like;
 mod listing;
@@ -21,12 +20,12 @@ mod tests;
 mod usage;
 
 pub use command::{Command, MigrationVerb, Vexplain};
-pub use directive::Directives;
 pub use explain::plan;
 pub use like::Like;
 pub use listing::{keyspaces, table_vindexes, tables, vindexes};
 pub use usage::keys;
 
+pub use crate::directive::Directives;
 pub use crate::rows::Rows;
 pub use crate::sharding::{ShardRange, VindexQuery};
 pub use crate::target::{ShardTarget, Target, in_shard};

@@ -13,6 +13,7 @@ pub mod spelling;
 #[cfg(test)]
 mod tests;
 
+use std::borrow::Cow;
 use std::cell::{Cell, OnceCell, RefCell};
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -133,6 +134,13 @@ const TABLES_READ_SINGLY: usize = 4;
 /// The limit for the columns of the tables that a statement reads ahead, because it has to wait for them.
 const COLUMNS_READ_TOGETHER_MAX: usize = 400;
 
+/// The age to give definitions that are read now. While their columns change, they are used for one statement only.
+fn cached_since(route: &KeyspaceRoute) -> Instant {
+    let now = Instant::now();
+    let expired = now.checked_sub(TABLE_TIME_MAX);
+    expired.filter(|_| route.is_changing_columns).unwrap_or(now)
+}
+
 /// Whether the keyspace has a vschema or several shards.
 #[must_use]
 pub fn is_sharded(route: &KeyspaceRoute) -> bool {
@@ -163,6 +171,7 @@ impl CatalogCache {
             sources: Vec::new(),
             is_private: false,
             has_usual_precision: true,
+            collation: Cow::default(),
             has_wide_charset: false,
             has_snapshot: true,
             has_older_snapshot: false,
@@ -227,7 +236,7 @@ impl CatalogCache {
                 },
                 routines: Rc::default(),
                 kept: Rc::default(),
-                since: Instant::now(),
+                since: cached_since(route),
                 names: Rc::new(Names::of(snapshot, route)),
                 ..(**found).clone()
             },
@@ -298,7 +307,7 @@ impl CatalogCache {
             kept: Rc::default(),
             names: Rc::new(Names::of(snapshot, route)),
             targets: targets.into(),
-            since: Instant::now(),
+            since: cached_since(route),
         }
     }
 
@@ -445,6 +454,8 @@ pub struct StatementCatalog<K = Rc<CachedKeyspace>, T = OwnThread> {
     /// The table metadata read for this statement may depend on the session, so it is not cached.
     pub is_private: bool,
     pub has_usual_precision: bool,
+    /// The session's `collation_connection`.
+    pub collation: Cow<'static, str>,
     pub has_wide_charset: bool,
     pub has_snapshot: bool,
     pub has_older_snapshot: bool,

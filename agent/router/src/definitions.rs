@@ -12,6 +12,7 @@ mod programs;
 mod proofs;
 mod renames;
 mod rows;
+mod stored_keys;
 
 use std::collections::BTreeSet;
 use std::rc::Rc;
@@ -30,7 +31,7 @@ use vt_proto::wire::{AgentRequest, AlterVschema, DefinitionCheck, TablesChanged,
 use vt_sql::{LexOptions, splice::quoted_name};
 use vt_vschema::{CompiledKeyspace, CompiledTable, Keyspace, OWN_LOOKUP_SUFFIX};
 
-pub use self::cascades::{QualifiedName, deleted_tables, may_delete_from_several};
+pub use self::cascades::{QualifiedName, changed_tables, may_delete_from_several};
 use self::entries::Draft;
 pub use self::facts::Inspector;
 pub use self::renames::VschemaSteps;
@@ -145,6 +146,10 @@ impl Inspector<'_> {
             let mut problems = unenforceable_keys(&facts, &keys, after).into_iter();
             if let Some(problem) = problems.find(|it| !known.contains(it)) {
                 return Err(refusal(problem));
+            }
+            if let Some(old) = before.table(name) {
+                self.check_dropped_waivers((&facts, &keys), old, entry)
+                    .await?;
             }
         }
         self.check_programs(before, after).await
@@ -346,13 +351,21 @@ async fn verdict(
         },
         &check.keyspace,
     )?;
-    let vschema = if check.is_audit || !check.statements.is_empty() {
+    let vschema = if check.new_vschema.is_empty() {
         inspector.with_name_case(&vschema).await?
     } else {
         vschema
     };
     if check.is_audit {
         verdict.problems = inspector.audit(&vschema).await?;
+    }
+    if check.needs_equal_shards
+        && let Some(it) = inspector.differing_tables(&vschema).await?.first()
+    {
+        return Err(refusal(format!(
+            "table {} would be taken from one shard, but {}",
+            it.table, it.message
+        )));
     }
     if let Some(after) = compile(&check.new_vschema) {
         inspector.check_vschema(&vschema, &after).await?;
@@ -368,10 +381,12 @@ async fn verdict(
                 verdict.vschema_changes.push(change);
             }
         }
-        let warnings = inspector
+        inspector
             .check_rows((sql, check.is_copy), &draft.compiled, deadline)
             .await?;
-        verdict.warnings.extend(warnings);
+    }
+    for sql in &check.switched_statements {
+        inspector.check_switched_keys(sql, &vschema).await?;
     }
     Ok(verdict)
 }

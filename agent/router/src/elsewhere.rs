@@ -63,6 +63,11 @@ pub fn asking() -> (Elsewhere, Questions) {
 }
 
 impl Elsewhere {
+    #[must_use]
+    pub fn is_connected(&self) -> bool {
+        *self.is_connected.borrow()
+    }
+
     /// Asks all other connected routers and returns their answers. The question's `id` is filled in later.
     pub async fn ask(&self, question: AgentRequest) -> Result<AgentAnswers, Unasked> {
         self.ask_within(question, ANSWER_TIME_MAX).await
@@ -73,7 +78,7 @@ impl Elsewhere {
         question: AgentRequest,
         limit: Duration,
     ) -> Result<AgentAnswers, Unasked> {
-        if !*self.is_connected.borrow() {
+        if !self.is_connected() {
             return Err(Unasked::NoLeader);
         }
         let (answers, answered) = oneshot::channel();

@@ -33,6 +33,7 @@ mod undo;
 mod variables;
 mod vexplain;
 mod writes;
+mod zerofill;
 
 use std::pin::pin;
 use std::rc::Rc;
@@ -311,6 +312,7 @@ impl Executor<'_> {
             changes.affected_rows = 0;
             return Ok(Reply::Changed(changes, sequence));
         }
+        let is_padded = zerofill::Widths::of(self.context.origins.as_ref(), is_binary).is_some();
         let mut sender = RowSender {
             executor: self,
             is_binary,
@@ -333,6 +335,7 @@ impl Executor<'_> {
                 let (target, sql) = (self.any_target(catalog, analysis), sql.to_vec());
                 return Ok(Reply::Forward(ServerStatement { target, sql }));
             }
+            Route::One(ref part) if is_padded => (std::slice::from_ref(part), None),
             Route::One(part) => return Ok(Reply::Forward(self.statement_of(part)?)),
             Route::Appended(ref parts) => (parts, None),
             Route::Merged(ref order) => (&order.parts, Some(order)),

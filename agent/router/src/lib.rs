@@ -214,6 +214,7 @@ pub(crate) enum Phase {
 pub(crate) struct Shared {
     topology: Topology,
     directory: Directory,
+    failed_logins: session::FailedLogins,
     access: Access,
     tls: Option<Tls>,
     is_tls_required: bool,
@@ -272,6 +273,7 @@ impl Router {
         let shared = Arc::new(Shared {
             topology,
             directory: Directory::new(config.users),
+            failed_logins: session::FailedLogins::default(),
             access: Access {
                 credentials: config.backend,
                 tls: config.server_tls,

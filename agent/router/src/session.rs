@@ -6,6 +6,7 @@
 mod audit;
 mod client;
 mod detour;
+mod failed_logins;
 mod handshake;
 mod incoming;
 mod limits;
@@ -42,6 +43,7 @@ use vt_wire::scanner::Answer;
 
 use self::audit::AuditTrail;
 use self::client::Client;
+pub use self::failed_logins::FailedLogins;
 use self::handshake::{Login, in_time};
 use self::incoming::Incoming;
 use self::memory::MemoryCharge;

@@ -12,6 +12,7 @@ mod timer;
 pub mod variables;
 mod written;
 
+use std::borrow::Cow;
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -302,6 +303,17 @@ impl State {
                 .to_owned()
         };
         told.map_or_else(of_collation, |it| String::from_utf8_lossy(it).into_owned())
+    }
+
+    /// The name of `collation_connection`.
+    #[must_use]
+    pub fn collation(&self) -> Cow<'static, str> {
+        match self.setting(b"collation_connection") {
+            Some(name) => String::from_utf8_lossy(name).into_owned().into(),
+            None => collation::by_id(self.common.collation)
+                .map_or("", |it| it.name)
+                .into(),
+        }
     }
 
     /// Whether `character_set_connection` has several bytes even for ASCII characters.

@@ -209,13 +209,13 @@ impl Needs {
     pub(crate) const WRITE: Self = Self::of(false, true, false);
     pub(crate) const READ_AND_WRITE: Self = Self::of(true, true, false);
     pub(crate) const DDL: Self = Self::of(false, false, true);
-    /// The `admin` right, for statements whose effect the router does not analyze.
+    /// The `admin` right on all keyspaces, for statements whose effect the router does not analyze.
     pub(crate) const ADMIN: Self = Self {
         rights: Rights {
             admin: true,
             ..Rights::NONE
         },
-        everywhere: false,
+        everywhere: true,
     };
     /// The rights needed by a statement whose effect is unknown.
     pub(crate) const ALL: Self = Self::of(true, true, true);

@@ -49,6 +49,10 @@ impl<'a> Cursor<'a> {
         }
     }
 
+    pub fn options(&self) -> &LexOptions {
+        &self.lexer.options
+    }
+
     pub fn text(&self, item: Item) -> &'a [u8] {
         self.text_of(item.span)
     }

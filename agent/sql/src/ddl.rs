@@ -17,6 +17,7 @@ mod statement;
 #[cfg(test)]
 mod tests;
 mod words;
+mod zoned;
 
 pub use alter::{ALGORITHM_REFUSALS, TableChange};
 pub use clause::{Action, Clause, TableOption};

@@ -41,7 +41,7 @@ fn is(byte: u8, class: u8) -> bool {
 pub struct Lexer<'a> {
     sql: &'a [u8],
     at: usize,
-    options: LexOptions,
+    pub(crate) options: LexOptions,
     /// Inside the code of a `/*! ... */`.
     in_version_comment: bool,
     /// The last token was a word: a dot that follows it begins no number.

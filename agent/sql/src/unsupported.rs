@@ -50,9 +50,15 @@ unsupported! {
         "The router does not support CREATE DATABASE; create a keyspace with: vtctl keyspace create, or load a dump \
         with: vtctl keyspace import NAME FILE"),
     AlterDatabase(1235, b"42000",
-        "The router does not support ALTER DATABASE; give the option to each table instead"),
+        "The router supports ALTER DATABASE only for the character set and the collation; send that by itself, and not prepared"),
     DropDatabase(1235, b"42000",
         "The router does not support DROP DATABASE; drop a keyspace with: vtctl keyspace delete"),
+    XaInProgram(1235, b"42000",
+        "The router does not support XA COMMIT and XA ROLLBACK in a stored program, where they could end any user's transaction; \
+        send them from the application"),
+    LockInTrigger(1235, b"42000",
+        "The router does not support a trigger that takes a named lock and keeps it, because clients share connections; release it in \
+        the trigger, or take it in the application"),
     Account(1235, b"42000",
         "The router does not support account statements; manage users with: vtctl user"),
     Administration(1227, b"42000",
@@ -127,6 +133,10 @@ pub(crate) fn reason(statement: &Statement) -> Option<Unsupported> {
         Kind::Flush(Flush::Tables | Flush::TablesWithLock) => Some(Unsupported::FlushTables),
         Kind::LockInstance => Some(Unsupported::LockInstance),
         Kind::Ddl if statement.traits.contains(Traits::OTHER_ENGINE) => Some(Unsupported::Engine),
+        Kind::Ddl if statement.traits.contains(Traits::XA_INSIDE) => Some(Unsupported::XaInProgram),
+        Kind::Ddl if statement.traits.contains(Traits::KEEPS_LOCK_INSIDE) => {
+            Some(Unsupported::LockInTrigger)
+        }
         Kind::SetTransaction {
             scope: Scope::Global,
         } => Some(Unsupported::SetGlobal),

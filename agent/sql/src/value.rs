@@ -92,7 +92,7 @@ pub fn tagged_plain(value: Option<&[u8]>) -> Vec<u8> {
 ///
 /// It never converts the time itself: MySQL takes the first instant in a named zone, but may take the second in the
 /// SYSTEM zone. It tries the offsets of the day before and the day after instead, which may differ by any amount.
-fn is_ambiguous_time(time: &str) -> String {
+pub fn is_ambiguous_time(time: &str) -> String {
     let first = format!("UNIX_TIMESTAMP({time} - INTERVAL 1 DAY) + 86400");
     let second = format!("UNIX_TIMESTAMP({time} + INTERVAL 1 DAY) - 86400");
     format!("{first} < {second} AND FROM_UNIXTIME({first}) = FROM_UNIXTIME({second})")

@@ -163,16 +163,24 @@ pub(crate) fn app_account(password: &str) -> Option<Vec<String>> {
     Some(lines)
 }
 
+/// The internal tables that the routers' own account uses, with its privileges on each.
+pub(crate) const APP_TABLES: [(&str, &str); 4] = [
+    (DECISIONS, "SELECT, INSERT, UPDATE"),
+    (GATE, "SELECT, INSERT, UPDATE"),
+    (ROW_MOVES, "SELECT, INSERT, UPDATE"),
+    ("events", "SELECT"),
+];
+
 /// The grants on the internal tables. MySQL grants privileges on a missing table only together with CREATE.
 pub(crate) fn app_commit_grants() -> Vec<String> {
-    let of_table = |table| {
+    let of_table = |(table, rights)| {
         let (place, account) = (format!("`{SCHEMA}`.`{table}`"), format!("'{APP_USER}'@'%'"));
         [
-            format!("GRANT CREATE, SELECT, INSERT, UPDATE ON {place} TO {account}"),
+            format!("GRANT CREATE, {rights} ON {place} TO {account}"),
             format!("REVOKE CREATE ON {place} FROM {account}"),
         ]
     };
-    [DECISIONS, GATE, ROW_MOVES].map(of_table).concat()
+    APP_TABLES.map(of_table).concat()
 }
 
 fn quoted(password: &str) -> Option<String> {

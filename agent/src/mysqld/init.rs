@@ -21,6 +21,7 @@ use super::{
     Layout, OWNER_FILE, accounts,
     binaries::Binaries,
     my_cnf::{MyCnfError, Purpose, Settings},
+    time_zones,
 };
 use crate::guard::{INITIALISING_FILE, process, remove_durably, write_durably};
 
@@ -325,22 +326,22 @@ impl Init<'_> {
 
     pub(super) async fn initialise(&self) -> Result<(), InitError> {
         let file = self.settings.write(Purpose::Initialise)?;
-        let arguments = vec![OsString::from("--initialize-insecure")];
+        let mut arguments = vec![OsString::from("--initialize-insecure")];
+        let zones = self.layout().data_dir.join("time-zones.sql");
+        match time_zones::statements(self.binaries).await {
+            Ok(statements) => arguments.push(self.init_file(&zones, &statements)?),
+            Err(reason) => tracing::warn!(reason, "this tablet will not know time zones by name"),
+        }
         let step = "initialise its data directory";
         let result = self.run(&file, arguments, step, INITIALISE_TIMEOUT).await;
-        let _ = fs::remove_file(&file);
+        let _ = [file, zones].map(fs::remove_file);
         result
     }
 
     pub(super) async fn make_accounts(&self, statements: &str) -> Result<(), InitError> {
         let file = self.settings.write(Purpose::Run)?;
         let secret = self.layout().data_dir.join("accounts.sql");
-        let _ = fs::remove_file(&secret);
-        self.write_secret(&secret, statements)
-            .map_err(InitError::io("cannot write", &secret))?;
-        let mut init_file = OsString::from("--init-file=");
-        init_file.push(&secret);
-        let mut arguments = vec![init_file];
+        let mut arguments = vec![self.init_file(&secret, statements)?];
         // No client can connect to this mysqld, and its changes are never replicated.
         arguments.extend(
             [
@@ -356,6 +357,16 @@ impl Init<'_> {
         let result = self.run(&file, arguments, step, ACCOUNTS_TIMEOUT).await;
         let _ = fs::remove_file(&secret);
         result
+    }
+
+    /// Writes statements for mysqld to run at its start, and returns the option that names them.
+    fn init_file(&self, path: &Path, statements: &str) -> Result<OsString, InitError> {
+        let _ = fs::remove_file(path);
+        self.write_secret(path, statements)
+            .map_err(InitError::io("cannot write", path))?;
+        let mut option = OsString::from("--init-file=");
+        option.push(path);
+        Ok(option)
     }
 
     fn write_secret(&self, path: &Path, text: &str) -> io::Result<()> {

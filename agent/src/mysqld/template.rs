@@ -54,14 +54,19 @@ impl Init<'_> {
         }
     }
 
-    /// The template directory's name: the MySQL version and a hash of the include file, which may set the page size.
+    /// The template directory's name: the versions of MySQL and the agent, and a hash of the include file, which may set the page size.
     fn template_name(&self) -> Result<String, InitError> {
         let own = match &self.settings.include {
             Some(path) => fs::read(path).map_err(InitError::io("cannot read", path))?,
             None => Vec::new(),
         };
         let own = crc32fast::hash(&own);
-        Ok(format!("{}-{own:08x}", self.settings.version).replace('.', "_"))
+        Ok(format!(
+            "{}-{}-{own:08x}",
+            self.settings.version,
+            env!("CARGO_PKG_VERSION")
+        )
+        .replace('.', "_"))
     }
 
     async fn make_template(&self, template: &Path) -> Result<(), InitError> {

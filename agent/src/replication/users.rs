@@ -17,7 +17,7 @@ use super::{
 };
 use crate::config::PasswordFile;
 use crate::mysqld::{
-    ADMIN_USER, APP_USER, CLONE_USER,
+    ADMIN_USER, APP_TABLES, APP_USER, CLONE_USER,
     admin_conn::{AdminConn, AdminError, QUERY_TIMEOUT},
     app_account, app_commit_grants, clone_account, passwords, stream_account,
     users::{Account, Held, MONITORING_SCHEMA},
@@ -239,7 +239,7 @@ async fn internal(
     }
     if found
         .get(APP_USER)
-        .is_some_and(|it| it.held.tables.len() < 3)
+        .is_some_and(|it| it.held.tables.len() < APP_TABLES.len())
     {
         // Tablets that an earlier release has created lack some of these grants.
         statements.extend(app_commit_grants());

@@ -19,7 +19,7 @@ use crate::{
 };
 use vt_sql::splice::quoted_name;
 
-/// The polling interval. If an event is enabled or disabled within this time before a failover, that may go unrecorded.
+/// The polling interval. A router waits for the record before it confirms that an event was enabled or disabled.
 const PERIOD: Duration = Duration::from_millis(500);
 /// The timeout of a write, long enough to wait for semi-sync acknowledgements until this primary is replaced.
 const WRITE_LIMIT: Duration = Duration::from_secs(3_600);

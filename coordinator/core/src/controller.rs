@@ -314,6 +314,11 @@ impl Core {
         }
         for change in &command.changes {
             self.publisher.record_changed(&change.key);
+            if let RecordKey::SchemaChange(id) = &change.key
+                && let Some(change) = self.state.schema_changes.get(id)
+            {
+                self.publisher.keyspace_changed(&change.value.keyspace);
+            }
         }
         for set in &sets {
             self.publisher.set_changed(set);

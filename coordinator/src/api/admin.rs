@@ -110,15 +110,15 @@ impl wire::admin_server::Admin for Admin {
         let sets = request.replica_sets.iter().map(|set| replica_set_name(set));
         let sets: Vec<_> = sets.collect::<Result<_, _>>()?;
         let sets: Vec<_> = sets.into_iter().flatten().collect();
-        let (shards, created) = (request.shards, name.clone());
+        let shards = request.shards;
         let make = move |core: &Core, id: &str, now| match shards {
             0 => intent::create_keyspace(core.state(), &name, set.as_ref(), id, now),
             _ => intent::create_sharded_keyspace(core.state(), &name, shards, &sets, id, now),
         };
-        let mut response = answer(self.write(request.request_id, make).await?)?;
-        let warning = leftover_tables::warning(&self.node, &self.routers, created).await;
-        response.get_mut().warnings.extend(warning);
-        Ok(response)
+        if !request.takes_over_tables {
+            leftover_tables::check(&self.node, &self.routers, make.clone()).await?;
+        }
+        answer(self.write(request.request_id, make).await?)
     }
 
     async fn set_transaction_mode(

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
 use tonic::Status;
+use vt_coordinator_core::log::state::State;
 use vt_coordinator_core::{Core, intent, log::refusal::Refusal};
 use vt_proto::{
     ids::KeyspaceName,
@@ -33,6 +34,41 @@ pub enum Change {
     Schema(Vec<String>),
     /// DDL that a workflow runs by copying tables.
     Copy(Vec<String>),
+    /// New shards, which get their tables from one of the old.
+    Shards,
+}
+
+/// What to ask a router, and whether the keyspace has several shards. `None` if there is nothing to check.
+fn question(state: &State, name: &KeyspaceName, change: Change) -> Option<(DefinitionCheck, bool)> {
+    let is_copy = matches!(change, Change::Copy(_));
+    let has_shards = state.shards_in(name).nth(1).is_some();
+    let needs_equal_shards = has_shards && matches!(change, Change::Shards);
+    let (tables, replace, statements) = match change {
+        Change::Vschema { tables, replace } => (tables, replace, Vec::new()),
+        Change::Schema(statements) | Change::Copy(statements) => (Vec::new(), false, statements),
+        Change::Shards => Default::default(),
+    };
+    let (vschema, after) = intent::vschema_change(state, name, &tables, replace)?;
+    let mut sets = state
+        .shards_in(name)
+        .filter_map(|it| state.replica_sets.get(&it.value.replica_set));
+    // The check is skipped until all the keyspace's replica sets have had a primary: it has no tables before that.
+    let has_servers = sets.all(|it| it.value.primary.is_some() || it.value.epoch.0 > 0);
+    let is_due = after != vschema || !statements.is_empty() || needs_equal_shards;
+    let check = DefinitionCheck {
+        keyspace: name.to_string(),
+        new_vschema: if after == vschema {
+            String::new()
+        } else {
+            after
+        },
+        vschema,
+        statements,
+        is_copy,
+        needs_equal_shards,
+        ..DefinitionCheck::default()
+    };
+    (has_servers && is_due).then_some((check, has_shards))
 }
 
 /// Fails if the change would hide rows. None: there was nothing to check.
@@ -43,47 +79,22 @@ pub async fn check(
     change: Change,
 ) -> Result<Option<Verdict>, Status> {
     let name = keyspace.clone();
-    let look = move |core: &Core, _: &NodeStatus| {
-        let state = core.state();
-        let is_copy = matches!(change, Change::Copy(_));
-        let (tables, replace, statements) = match change {
-            Change::Vschema { tables, replace } => (tables, replace, Vec::new()),
-            Change::Schema(statements) | Change::Copy(statements) => {
-                (Vec::new(), false, statements)
-            }
-        };
-        let (vschema, after) = intent::vschema_change(state, &name, &tables, replace)?;
-        let mut sets = state
-            .shards_in(&name)
-            .filter_map(|it| state.replica_sets.get(&it.value.replica_set));
-        // The check is skipped until all the keyspace's replica sets have had a primary: it has no tables before that.
-        let has_servers = sets.all(|it| it.value.primary.is_some() || it.value.epoch.0 > 0);
-        (has_servers && (after != vschema || !statements.is_empty())).then(|| DefinitionCheck {
-            keyspace: name.to_string(),
-            new_vschema: if after == vschema {
-                String::new()
-            } else {
-                after
-            },
-            vschema,
-            statements,
-            is_copy,
-            ..DefinitionCheck::default()
-        })
-    };
-    let Some(check) = node.read(true, look).await.map_err(error::of_read)? else {
+    let look = move |core: &Core, _: &NodeStatus| question(core.state(), &name, change);
+    let Some((check, has_shards)) = node.read(true, look).await.map_err(error::of_read)? else {
         return Ok(None);
     };
     let Some(router) = able_router(routers).await else {
-        let warning = "no router could check this against the tables: none is connected, or all are of an older version";
-        tracing::warn!(%keyspace, "{warning}");
-        return Ok(Some(Verdict {
-            warnings: vec![warning.to_owned()],
-            ..Verdict::default()
-        }));
+        // With one shard, no row can be hidden.
+        return if has_shards {
+            Err(Status::failed_precondition(format!(
+                "no router is connected to check this against the tables of {keyspace}: start one"
+            )))
+        } else {
+            Ok(None)
+        };
     };
     let more = Duration::from_secs((check.new_vschema.len() / BYTES_PER_SECOND) as u64);
-    let limit = if check.statements.is_empty() {
+    let limit = if check.statements.is_empty() && !check.needs_equal_shards {
         DDL_CHECK_TIME_MAX.min(CHECK_TIME_MAX + more)
     } else {
         DDL_CHECK_TIME_MAX

@@ -1,7 +1,15 @@
-//! The tables that a deleted keyspace has left in MySQL: a new keyspace of that name takes them over, unless they are dropped.
+//! The tables that a deleted keyspace has left in MySQL: a new keyspace of that name takes them over only if it is told to.
 
 use tonic::Status;
-use vt_coordinator_core::{Core, intent};
+use vt_coordinator_core::{
+    Core,
+    event::Now,
+    intent,
+    log::{
+        command::{Command, RecordValue},
+        refusal::Refusal,
+    },
+};
 use vt_proto::{
     ids::{KeyspaceName, ReplicaSetName},
     wire::{self, agent_request::What},
@@ -14,20 +22,39 @@ use super::{
     table_sizes,
     write::{CONFLICTS_MAX, write},
 };
-use crate::node::Handle;
+use crate::node::{Handle, NodeStatus};
 
-/// A warning if a newly created keyspace has taken over existing tables.
-pub(super) async fn warning(
+/// Fails if the keyspace that `make` creates would take over tables, which may be somebody else's.
+pub(super) async fn check(
     node: &Handle,
     routers: &Routers,
-    name: KeyspaceName,
-) -> Option<String> {
-    let found = table_sizes::of_keyspace(node, routers, name.clone()).await;
-    let (first, count) = (found.tables.keys().next()?, found.tables.len());
-    Some(format!(
-        "{name} is not empty: it has taken over {count} tables that were on the servers already, such as {first}. \
-         To drop them, run `vtctl keyspace delete {name} --purge`, and create it again"
-    ))
+    make: impl Fn(&Core, &str, Now) -> Result<Command, Refusal> + Send + 'static,
+) -> Result<(), Status> {
+    let look = move |core: &Core, status: &NodeStatus| {
+        // The write itself reports a refusal.
+        let changes = make(core, "", status.now)
+            .map(|it| it.changes)
+            .unwrap_or_default();
+        let shards = Vec::from_iter(changes.iter().filter_map(|it| match &it.value {
+            Some(RecordValue::Shard(shard)) => Some(shard),
+            _ => None,
+        }));
+        let name = shards.first()?.keyspace.clone();
+        Some((name, table_sizes::places(core.state(), shards.into_iter())))
+    };
+    let Ok(Some((name, places))) = node.read(false, look).await else {
+        return Ok(());
+    };
+    let found = table_sizes::of_places(routers, places).await.tables;
+    let Some(first) = found.keys().next() else {
+        return Ok(());
+    };
+    let reason = format!(
+        "the servers still have {} tables of a deleted keyspace {name}, such as {first}. Drop them with \
+         `vtctl keyspace delete {name} --purge`, or keep them with `vtctl keyspace create {name} --take-over-tables`",
+        found.len()
+    );
+    Err(error::of_refusal(&Refusal::Invalid { reason }))
 }
 
 pub(super) async fn purge(

@@ -2,9 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use vt_coordinator_core::Core;
+use vt_coordinator_core::{Core, log::state::State};
 use vt_proto::{
     ids::KeyspaceName,
+    topology::Shard,
     wire::{Inspect, TableSize, TabletSchema, agent_request::What},
 };
 
@@ -21,18 +22,31 @@ pub struct Sizes {
 /// The table sizes of a keyspace. Takes at most a second.
 pub async fn of_keyspace(node: &Handle, routers: &Routers, name: KeyspaceName) -> Sizes {
     let look = move |core: &Core, _: &_| {
-        let state = core.state();
-        let places = state.shards_in(&name).map(|shard| {
-            let set = state.replica_sets.get(&shard.value.replica_set);
-            let primary = set.and_then(|it| it.value.primary.as_ref());
-            TabletSchema {
-                tablet: primary.map(ToString::to_string).unwrap_or_default(),
-                schema: shard.value.schema_name(),
-            }
-        });
-        Vec::from_iter(places)
+        places(
+            core.state(),
+            core.state().shards_in(&name).map(|it| &it.value),
+        )
     };
-    let table_sizes = node.read(false, look).await.unwrap_or_default();
+    of_places(routers, node.read(false, look).await.unwrap_or_default()).await
+}
+
+/// The primary and the schema of each shard.
+pub(super) fn places<'a>(
+    state: &State,
+    shards: impl Iterator<Item = &'a Shard>,
+) -> Vec<TabletSchema> {
+    let place = |shard: &Shard| {
+        let set = state.replica_sets.get(&shard.replica_set);
+        let primary = set.and_then(|it| it.value.primary.as_ref());
+        TabletSchema {
+            tablet: primary.map(ToString::to_string).unwrap_or_default(),
+            schema: shard.schema_name(),
+        }
+    };
+    shards.map(place).collect()
+}
+
+pub(super) async fn of_places(routers: &Routers, table_sizes: Vec<TabletSchema>) -> Sizes {
     let mut missing = BTreeSet::from_iter(table_sizes.iter().map(|it| it.tablet.clone()));
     let wanted = What::Inspect(Inspect {
         table_sizes,

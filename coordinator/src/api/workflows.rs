@@ -2,6 +2,7 @@
 //! tables.
 
 mod checks;
+mod keys;
 
 use std::{
     sync::Arc,
@@ -31,7 +32,7 @@ use vt_proto::{
         WorkflowCheckResult as Checked, agent_request::What, start_workflow_request,
         workflows_server,
     },
-    workflow::{DUPLICATE_MARK, Kind, Phase, Workflow},
+    workflow::{Kind, Phase, Workflow},
 };
 
 use self::checks::{Question, SETTINGS_UNKNOWN, TOO_OLD, merge, questions, statements_of};
@@ -54,8 +55,6 @@ const JUST_FINISHED_MS: u64 = 5_000;
 /// How long to wait for a workflow's running attempt to switch, which takes about a second.
 const ATTEMPT_WAIT_MAX: Duration = Duration::from_secs(4);
 const ATTEMPT_POLL: Duration = Duration::from_millis(20);
-/// The time limit for rechecking unique keys before a schema change switches. `vtctl` waits 10 s for the answer.
-const RECHECK_TIME_MAX: Duration = Duration::from_secs(4);
 
 type Answer<T> = Result<Response<T>, Status>;
 
@@ -64,6 +63,7 @@ pub struct Workflows {
     node: Handle,
     streams: Arc<Streams>,
     routers: Arc<Routers>,
+    keys: Arc<keys::KeyChecks>,
 }
 
 fn keyspace_name(text: &str) -> Result<KeyspaceName, Status> {
@@ -90,6 +90,7 @@ impl Workflows {
             node,
             streams,
             routers,
+            keys: Arc::default(),
         }
     }
 
@@ -217,6 +218,7 @@ impl Workflows {
     /// If the named workflow has just finished, this waits for the routers to learn that: until then they refuse DDL on
     /// its tables and accept the old names of moved tables, which a script does not expect after `complete`.
     async fn list(&self, name: String) -> Result<Vec<wire::WorkflowView>, Status> {
+        let keys = self.keys.clone();
         let read = self.read(move |core, status| {
             let state = core.state();
             let chosen: Vec<_> = match name.as_str() {
@@ -224,12 +226,16 @@ impl Workflows {
                 name => vec![intents::known(state, name)?],
             };
             let view = |workflow| {
-                workflow::view(Situation {
+                let mut view = workflow::view(Situation {
                     state,
                     health: core.health(),
                     now: status.now,
                     workflow,
-                })
+                });
+                if keys.is_due(state, workflow) {
+                    keys.show(&mut view);
+                }
+                view
             };
             let finished_at = chosen
                 .first()
@@ -332,7 +338,10 @@ impl Workflows {
         }
         self.check_routers().await?;
         let (Kind::MoveShards(moved) | Kind::MoveTables(moved)) = kind else {
-            return self.check(asked, true).await;
+            let checked = self.check(asked, true).await?;
+            definitions::check(&self.node, &self.routers, &drafted.keyspace, Change::Shards)
+                .await?;
+            return Ok(checked);
         };
         let checked = self.check_move(asked, drafted).await?;
         moved.method = checked.move_method();
@@ -423,21 +432,23 @@ impl Workflows {
         }
     }
 
-    /// Rechecks a schema change's new unique key before its switch: rows written while it was postponed may be
-    /// duplicates. Only a duplicate refuses the switch; everything else was checked at the start.
-    async fn check_unique_again(&self, name: String) -> Result<(), Status> {
-        let workflow = self
-            .read(move |core, _| intents::known(core.state(), &name).cloned())
-            .await?;
-        let Some(alter) = workflow.as_alter().filter(|_| !workflow.switched) else {
-            return Ok(());
-        };
-        let change = Change::Copy(statements_of(alter));
-        let checking = definitions::check(&self.node, &self.routers, &workflow.keyspace, change);
-        match tokio::time::timeout(RECHECK_TIME_MAX, checking).await {
-            Ok(Err(status)) if status.message().contains(DUPLICATE_MARK) => Err(status),
-            _ => Ok(()),
+    /// Fails while the unique keys of a workflow's last switch are being checked, which may need the other table.
+    async fn await_keys(&self, name: &str) -> Result<(), Status> {
+        let began = Instant::now();
+        while began.elapsed() < ATTEMPT_WAIT_MAX {
+            let (name, keys) = (name.to_owned(), self.keys.clone());
+            let is_due = self.read(move |core, _| {
+                Ok(keys.is_due(core.state(), intents::known(core.state(), &name)?))
+            });
+            if !is_due.await? {
+                return Ok(());
+            }
+            self.keys.hurry();
+            tokio::time::sleep(ATTEMPT_POLL).await;
         }
+        Err(Status::failed_precondition(format!(
+            "the unique keys of {name} are still being checked over all shards: try again later"
+        )))
     }
 
     /// Waits for a workflow's running attempt to switch, during which requests are refused. A blocked switch retries.
@@ -462,8 +473,10 @@ impl Workflows {
             name: request.name,
             force: request.force,
         };
+        if matches!(asked.action, Action::Complete | Action::Cancel) && !asked.force {
+            self.await_keys(&asked.name).await?;
+        }
         if asked.action == Action::Switch {
-            self.check_unique_again(asked.name.clone()).await?;
             let name = asked.name.clone();
             if self
                 .read(move |core, _| Ok(intents::known(core.state(), &name)?.table().is_none()))

@@ -154,6 +154,10 @@ impl Import<'_> {
     pub async fn run(mut self) -> anyhow::Result<()> {
         let mark = format!("{MARK}{}", self.survey.fingerprint());
         let comment = "vtctl keyspace import has not finished";
+        let defaults = &self.survey.defaults;
+        if self.present.tables.is_empty() && !defaults.is_empty() {
+            self.link.ask(&format!("ALTER DATABASE{defaults}")).await?;
+        }
         self.link
             .ask(&format!(
                 "CREATE TABLE IF NOT EXISTS {mark} (id INT PRIMARY KEY) COMMENT '{comment}'"

@@ -121,6 +121,8 @@ pub fn credentials(
     }
     if let Ok(password) = env::var(PASSWORD_ENV)
         && !password.is_empty()
+        // The user of a local cluster has its own password.
+        && (is_elsewhere || arguments.defaults_file.is_some() || arguments.user.is_some())
     {
         login.password = password;
     }

@@ -19,7 +19,7 @@ messages! {
     Report {
         tablet, boot_id, promised with promise, generation, mysqld, incarnation, server_uuid, gtid,
         replication, super_read_only, semi_sync_source, semi_sync_replica, revoked, fenced, demoted,
-        prepared, serving, amnesiac, awaits_copy, schema_results, blocked, disk_free_bytes, silent,
+        prepared, serving, amnesiac, awaits_copy, schema_results, lacks_schemas, blocked, disk_free_bytes, silent,
         confirmed, locked_out, write_probe, disk_probe, lost, lost_left_out, stop_asked,
         mysql_version, committing, knows_users, has_keyspace_accounts, atomic_commits, not_copied,
         lacks_rows, starved, load, lock_queue, differing_tables, followed, tasks with understood,

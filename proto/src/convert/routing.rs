@@ -70,7 +70,7 @@ messages! {
     }
     KeyspaceRoute {
         name, shards, vschema, routing_rules, workflows, last_switch, handovers, layouts, online_ddl,
-        transaction_mode,
+        transaction_mode, is_changing_columns,
     }
     ShardRoute { schema with not_empty, range, replica_set }
     ShardHandover {
@@ -268,15 +268,18 @@ mod tests {
         }
     }
 
-    fn snapshot() -> RoutingSnapshot {
-        let replica = |alias: &str, kind, lag_ms: Option<u64>| ReplicaRoute {
+    fn replica(alias: &str, kind: TabletKind, lag_ms: Option<u64>) -> ReplicaRoute {
+        ReplicaRoute {
             has_differing_rows: lag_ms.is_none(),
             alias: alias.parse().unwrap(),
             kind,
             mysql: mysql(3307),
             healthy: lag_ms.is_some(),
             lag_ms,
-        };
+        }
+    }
+
+    fn snapshot() -> RoutingSnapshot {
         let set = |name: &str, state, primary| {
             Arc::new(ReplicaSetRoute {
                 name: name.parse().unwrap(),
@@ -314,6 +317,7 @@ mod tests {
                 workflows: vec![wire::WorkflowRoute::default()],
                 last_switch: Some(wire::WorkflowSwitch::default()),
                 online_ddl: true,
+                is_changing_columns: true,
                 transaction_mode: None,
                 handovers: Vec::new(),
                 layouts: Vec::new(),

@@ -30,7 +30,23 @@ pub struct Column {
     pub shape: String,
     /// Whether this is a floating-point column, whose sums depend on the order of addition.
     pub is_inexact: bool,
+    /// The width to which a ZEROFILL column's values are padded, or else 0.
+    pub padded_width: usize,
     pub result: ResultColumn,
+}
+
+impl StatementResult {
+    /// Adds the zeros that a router adds by the columns of the statement as one server describes it.
+    pub fn pad_like(&mut self, described: &Self) {
+        if let (Self::Rows { rows, .. }, Self::Rows { columns, .. }) = (self, described) {
+            let cells = rows.iter_mut().flat_map(|it| it.iter_mut().zip(columns));
+            for (cell, width) in
+                cells.filter_map(|(it, column)| Some((it.as_mut()?, column.padded_width)))
+            {
+                cell.splice(..0, vec![b'0'; width.saturating_sub(cell.len())]);
+            }
+        }
+    }
 }
 
 /// Runs one statement with the text protocol.
@@ -109,6 +125,12 @@ fn describe(column: &mysql_async::Column) -> Column {
         name: column.name_str().into_owned(),
         shape,
         is_inexact,
+        padded_width: match kind.as_str() {
+            "MYSQL_TYPE_LONG" if column.flags().contains(ColumnFlags::ZEROFILL_FLAG) => {
+                column.column_length() as usize
+            }
+            _ => 0,
+        },
         result: ResultColumn {
             kind: column.column_type() as u8,
             is_binary: column.character_set() == 63,

@@ -37,7 +37,7 @@ def a_timestamp_key_finds_its_row_outside_utc(stage: Stage) -> None:
     twins = Twins(stage)
     twins.run(
         "SET time_zone = '-03:30'",
-        "CREATE TABLE t (id INT, taken TIMESTAMP(2) NOT NULL, n INT, day DATE AS (DATE(taken)) STORED, PRIMARY KEY (id, taken))",
+        "CREATE TABLE t (id INT, taken TIMESTAMP(2) NOT NULL, n INT, day DATE AS (DATE(taken)) STORED COMMENT 'vitrail_one_time_zone', PRIMARY KEY (id, taken))",
     )
 
     def write(number: int) -> None:

@@ -121,7 +121,7 @@ def a_restore_to_any_moment_has_whole_transfers(stage: Stage) -> None:
     # One replica set after the other: the second is planned when the first has gone back already.
     moment, before, after = of_sets
     for name in SETS:
-        cluster.vtctl("restore", "replica-set", name, f"--to={moment}", "--replace")
+        cluster.vtctl("restore", "replica-set", name, f"--to={moment}", "--replace", "--accept-partial-keyspaces")
     cluster.heal()
     bank.check_servers()
     found = bank.check()

@@ -85,7 +85,7 @@ def tables_with_unusual_names_move_or_are_refused(stage: Stage) -> None:
     hours = "Größe TIMESTAMP NULL, `o'k` TIMESTAMP NULL"
     session.run("CREATE TABLE `a``b` (id INT PRIMARY KEY)")
     for table, column in (("Café", "Größe"), ("other", "`o'k`")):
-        session.run(f"CREATE TABLE {table} (id INT PRIMARY KEY, {hours}, made INT AS (HOUR({column})) STORED)")
+        session.run(f"CREATE TABLE {table} (id INT PRIMARY KEY, {hours}, made INT AS (HOUR({column})) STORED COMMENT 'vitrail_one_time_zone')")
         session.run(f"INSERT INTO {table} VALUES (1, '2026-07-01 00:10:00', '2026-07-01 00:10:00', DEFAULT)")
     with fails("no routing rule can name table a`b"):
         cluster.vtctl("tables", "move", "a`b", f"--from={old}", f"--to={new}")

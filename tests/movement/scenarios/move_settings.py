@@ -7,7 +7,7 @@ from ..stage import Stage, scenario
 from .moves import COPY
 from .old_copies import move_item, stock
 
-SALE = "(id INT PRIMARY KEY, sold TIMESTAMP NOT NULL, day DATE AS (DATE(sold)) STORED"
+SALE = "(id INT PRIMARY KEY, sold TIMESTAMP NOT NULL, day DATE AS (DATE(sold)) STORED COMMENT 'vitrail_one_time_zone'"
 IN_UTC = "SET time_zone = '+00:00'"
 
 

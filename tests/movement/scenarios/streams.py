@@ -160,7 +160,7 @@ def a_replica_of_a_stream_gets_the_same_values_or_stops(stage: Stage) -> None:
         workflow.switch_and_complete()
         contains(consumer.read(), "a workflow switched")
     # After `back`, the table has generated values that a replica would compute in another time zone.
-    session.run("CREATE TABLE days (id INT PRIMARY KEY, made TIMESTAMP NULL, day DATE AS (DATE(made)) STORED)")
+    session.run("CREATE TABLE days (id INT PRIMARY KEY, made TIMESTAMP NULL, day DATE AS (DATE(made)) STORED COMMENT 'vitrail_one_time_zone')")
     session.run("INSERT INTO days (id, made) VALUES (1, '2026-01-02 01:00:00')", "ALTER TABLE days FORCE")
     consumer, workflow = Consumer(stage, name, "*"), Workflow(cluster, f"{name}.days", (MAIN,))
     workflow.do("switch")
@@ -239,7 +239,7 @@ def a_replica_of_a_keyspace_computes_generated_columns_in_the_writers_settings(s
     with plain_replica(stage.cluster, name, is_of_keyspace=True) as replica:
         replica.run(f"CREATE DATABASE {name}")
         session.run(
-            "CREATE TABLE t (id INT PRIMARY KEY, at TIMESTAMP NULL, due DATETIME, hour INT AS (HOUR(at)) STORED, day DATE AS (DATE(due)) STORED)",
+            "CREATE TABLE t (id INT PRIMARY KEY, at TIMESTAMP NULL, due DATETIME, hour INT AS (HOUR(at)) STORED COMMENT 'vitrail_one_time_zone', day DATE AS (DATE(due)) STORED)",
             "SET time_zone = '+09:00', sql_mode = ''",
         )
         # The second INSERT is a transaction on both replica sets.

@@ -18,7 +18,8 @@ from ..users import User
 
 # It is in the victim's rows, in the names of a table, a column and a vindex, in its programs and in its statements.
 SECRET = "s3cret"
-DYNAMIC_SQL = "CREATE PROCEDURE run(text TEXT) BEGIN SET @text = text; PREPARE s FROM @text; EXECUTE s; END"
+# Only an administrator of all keyspaces may create it. It runs with the account of its caller.
+DYNAMIC_SQL = "CREATE PROCEDURE {}.run(text TEXT) SQL SECURITY INVOKER BEGIN SET @text = text; PREPARE s FROM @text; EXECUTE s; END"
 # {k} is the victim's keyspace or the schema of one of its shards.
 STATEMENTS = """
     SELECT * FROM {k}.wage; TABLE {k}.wage; SELECT * FROM {k}.wages; SELECT (SELECT note FROM {k}.wage LIMIT 1) FROM mine
@@ -134,7 +135,7 @@ class Tenants:
         self.open.run("CREATE PROCEDURE clear() DELETE FROM wage", f"SET @kept = '{SECRET}'", "BEGIN", f"INSERT INTO {SECRET}_table VALUES (1)")
         for keyspace in self.own:
             self.attack(keyspace).run("CREATE TABLE mine (id INT PRIMARY KEY AUTO_INCREMENT, note VARCHAR(50))", "INSERT INTO mine VALUES (1, '')")
-        self.attack(self.own[0]).run(DYNAMIC_SQL)
+        stage.admin().run(DYNAMIC_SQL.format(self.own[0]))
 
     def attack(self, keyspace: str | None) -> Session:
         return self.attacker.connect(keyspace, client_flag=CLIENT.MULTI_STATEMENTS, local_infile=True)
@@ -257,7 +258,8 @@ def no_user_can_learn_the_xid_of_an_atomic_commit(stage: Stage) -> None:
     cluster, bank, own = stage.cluster, Bank(stage), stage.keyspace("--replica-set", SECOND)
     require_atomic_commits(cluster)
     stranger = User(stage, f"admin:{own}", "read:*").connect(own, client_flag=CLIENT.MULTI_STATEMENTS)
-    stranger.run(DYNAMIC_SQL, "CREATE PROCEDURE recover() XA RECOVER", "CREATE TABLE t (i INT PRIMARY KEY)")
+    stranger.run("CREATE PROCEDURE recover() XA RECOVER", "CREATE TABLE t (i INT PRIMARY KEY)")
+    stage.admin(cluster.primary(SECOND)).run(DYNAMIC_SQL.format(own))
     stranger.run("XA START 'mine'", "INSERT INTO t VALUES (1)", "XA END 'mine'", "XA PREPARE 'mine'")
     session, admin = stage.application(bank.keyspace), stage.admin(cluster.primary(SECOND))
     session.run("BEGIN", *transfer(30, bank.ids[MAIN][0], bank.ids[SECOND][0]))
@@ -331,7 +333,6 @@ def an_agent_runs_no_function_of_a_user_for_itself(stage: Stage) -> None:
     cluster, keyspace = stage.cluster, stage.keyspace()
     session = User(stage, f"admin:{keyspace}").connect(keyspace)
     session.run(
-        DYNAMIC_SQL,
         "CREATE TABLE callers (account VARCHAR(300) PRIMARY KEY)",
         "CREATE FUNCTION note() RETURNS INT SQL SECURITY INVOKER NO SQL BEGIN INSERT IGNORE INTO callers VALUES (CURRENT_USER()); RETURN 1; END",
         *(f"CREATE TABLE {it} (i INT PRIMARY KEY)" for it in ("t", "hidden")),
@@ -339,6 +340,7 @@ def an_agent_runs_no_function_of_a_user_for_itself(stage: Stage) -> None:
         "CREATE SQL SECURITY INVOKER VIEW v AS SELECT i FROM hidden WHERE note() = 1",
     )
     admin = stage.admin(cluster.primary(MAIN))
+    admin.run(DYNAMIC_SQL.format(keyspace))
     workflow = stage.alter(keyspace, "t", "ADD j INT")
     workflow.wait("ready")
     # The workflow has read the change of a row and waits for its own table, while the user's table becomes a view.

@@ -85,7 +85,7 @@ def checks_and_generated_columns_are_computed_in_the_zone_of_the_alter(stage: St
     with cases.case("another zone than the server's"):
         other = stage.application(name)
         other.run("SET time_zone = '+09:00'")
-        alter_online(other, "ALTER TABLE u ADD hour INT AS (HOUR(at)) STORED")
+        alter_online(other, "ALTER TABLE u ADD hour INT AS (HOUR(at)) STORED COMMENT 'vitrail_one_time_zone'")
         for alias, server in stage.cluster.servers(MAIN):
             equal(server.value(f"SELECT hour FROM {name}.u"), 4, f"the hour on {alias}")
         session.run("DROP TABLE u")
@@ -118,9 +118,9 @@ def a_string_with_an_offset_is_read_in_the_zone_of_the_alter(stage: Stage) -> No
     for number, (clauses, value) in enumerate(
         (
             ("MODIFY at DATETIME", "at"),
-            ("ADD due DATETIME AS (CAST(at AS DATETIME)) STORED", "due"),
-            ("ADD due DATETIME AS (at) STORED", "due"),
-            ("ADD KEY ((CAST(at AS DATETIME)))", "CAST(at AS DATETIME)"),
+            ("ADD due DATETIME AS (CAST(at AS DATETIME)) STORED COMMENT 'vitrail_one_time_zone'", "due"),
+            ("ADD due DATETIME AS (at) STORED COMMENT 'vitrail_one_time_zone'", "due"),
+            ("ADD KEY ((CAST(at AS DATETIME))) COMMENT 'vitrail_one_time_zone'", "CAST(at AS DATETIME)"),
             ("ADD CHECK (CAST(at AS DATETIME) > '2020-01-01')", "CAST(at AS DATETIME)"),
         )
     ):
@@ -223,7 +223,7 @@ def a_replica_of_a_stream_keeps_times_in_the_hour_that_repeats(stage: Stage) -> 
         stage.alter(name, "t", f"ADD {column}, FORCE").switch_and_complete()
         contains(consumer.read(), "a workflow switched")
     # The replica would stay in UTC, and compute this column in it.
-    stage.application(name).run("CREATE TABLE days (id INT PRIMARY KEY, made TIMESTAMP NULL, day DATE AS (DATE(made)) STORED)")
+    stage.application(name).run("CREATE TABLE days (id INT PRIMARY KEY, made TIMESTAMP NULL, day DATE AS (DATE(made)) STORED COMMENT 'vitrail_one_time_zone')")
     consumer, workflow = Consumer(stage, name, "*"), stage.alter(name, "t", "MODIFY n DECIMAL(30)")
     for command in ("switch", "back"):
         workflow.do(command)
@@ -247,6 +247,6 @@ def a_small_table_keeps_times_in_the_hour_that_repeats(stage: Stage) -> None:
         for clauses in ("FORCE", "ADD KEY (n)", "MODIFY at DATETIME", "DROP at, MODIFY n BIGINT"):
             equal(method(clauses), "direct", f"the method of {clauses}, which moves no time")
         with fails("daylight saving time"):
-            stage.apply(name, "ALTER TABLE t ADD day DATE AS (DATE(at)) STORED", "--strategy=online")
+            stage.apply(name, "ALTER TABLE t ADD day DATE AS (DATE(at)) STORED COMMENT 'vitrail_one_time_zone'", "--strategy=online")
         stage.apply(name, "ALTER TABLE t MODIFY n BIGINT")
         equal(session.column("SELECT UNIX_TIMESTAMP(at) FROM t WHERE id < 5 ORDER BY id"), instants, "the times after `schema apply`")

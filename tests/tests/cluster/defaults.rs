@@ -1,5 +1,8 @@
 //! With default settings, an ordinary user gets MySQL's answer or a refusal, and never a wrong result, a loss or a leak.
 
+mod changes;
+mod values;
+
 use anyhow::{Context as _, Result, ensure};
 use mysql_async::prelude::Queryable as _;
 use mysql_async::{Conn, Error, Row, Value};
@@ -9,12 +12,17 @@ use vt_tests::cluster::login::Login;
 
 use super::sharding::create;
 
-const VSCHEMA: &str = r#"{"sharded": true, "vindexes": {"hash": {"type": "hash"},
+const VSCHEMA: &str = r#"{"sharded": true, "vindexes": {"hash": {"type": "hash"}, "xxhash": {"type": "xxhash"},
     "by_code": {"type": "consistent_lookup_unique", "owner": "coupon", "params": {"table": "split.by_code", "from": "code", "to": "keyspace_id"}}},
     "tables": {
     "coupon": {"column_vindexes": [{"column": "id", "name": "hash"}, {"column": "code", "name": "by_code"}]},
     "by_code": {"column_vindexes": [{"column": "code", "name": "hash"}]},
     "land": {"type": "reference"},
+    "account": {"column_vindexes": [{"column": "email", "name": "xxhash"}]},
+    "sale": {"column_vindexes": [{"column": "buyer", "name": "hash"}]},
+    "tag": {"column_vindexes": [{"column": "id", "name": "hash"}]},
+    "town": {"column_vindexes": [{"column": "id", "name": "hash"}]},
+    "visit": {"column_vindexes": [{"column": "id", "name": "hash"}]},
     "author": {"column_vindexes": [{"column": "id", "name": "hash"}]},
     "book": {"column_vindexes": [{"column": "id", "name": "hash"}]},
     "letter": {"column_vindexes": [{"column": "id", "name": "hash"}]}}}"#;
@@ -129,11 +137,18 @@ pub async fn are_safe(cluster: &LocalCluster) -> Result<()> {
             );
         }
     }
+    let mut own = (
+        owner.connect(Some("whole")).await?,
+        owner.connect(Some("split")).await?,
+    );
+    values::are_those_of_one_server(&mut own.0, &mut own.1).await?;
     let migration = "SET @change = 'ALTER TABLE letter ADD seen INT'; PREPARE s FROM @change; EXECUTE s; DEALLOCATE PREPARE s";
     expect(&mut whole, migration, None).await?;
     expect(&mut whole, "SELECT seen FROM letter", None).await?;
     let ranked = "SELECT SUM(MATCH (title) AGAINST ('lantern') * id) FROM book JOIN author USING (id) GROUP BY name";
     expect(&mut split, ranked, Some(1235)).await?;
+    let best = "SELECT /*vt+ ALLOW_SHARD_SCORES */ id FROM book ORDER BY MATCH (title) AGAINST ('lantern') DESC LIMIT 2";
+    expect(&mut split, best, None).await?;
 
     joins_are_safe_updates_if_they_have_keys(&mut split).await?;
     let mut shard = owner.connect(Some("split:c0-")).await?;
@@ -165,7 +180,8 @@ pub async fn are_safe(cluster: &LocalCluster) -> Result<()> {
         let reading = "UPDATE letter SET body = (@seen := body) WHERE id = 1";
         expect(&mut conn, reading, Some(1143)).await?;
     }
-    imports_lose_nothing(cluster, &mut whole).await
+    imports_lose_nothing(cluster, &mut whole).await?;
+    changes::are_checked(cluster, &mut whole, &mut split).await
 }
 
 /// One server may scan such small tables, and would then refuse them all.

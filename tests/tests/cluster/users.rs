@@ -88,11 +88,20 @@ async fn at_the_servers(cluster: &LocalCluster, sessions: &mut [Conn]) -> anyhow
     let _hindrance = grant_past_a_replica(cluster).await?;
     let mut sessions = sessions.iter_mut();
     let session = sessions.next().context("a session")?;
-    let procedure = "CREATE PROCEDURE run(text VARCHAR(200)) BEGIN SET @s = text; PREPARE p FROM @s; EXECUTE p; END";
     eventually_ok("the procedure is created", async || {
-        session.query_drop(procedure).await
+        session.query_drop("CREATE PROCEDURE own() DO 1").await
     })
     .await?;
+    let procedure = "CREATE PROCEDURE run(text VARCHAR(200)) SQL SECURITY INVOKER BEGIN SET @s = text; PREPARE p FROM @s; EXECUTE p; END";
+    ensure!(
+        session
+            .query_drop(procedure)
+            .await
+            .is_err_and(|it| it.to_string().contains("admin in '*'"))
+    );
+    let overview = cluster.overview().await?;
+    let mut server = Conn::new(cluster.admin(&primary(&overview).0, KEYSPACE)?).await?;
+    server.query_drop(procedure).await?;
     for (text, is_allowed) in [
         ("INSERT INTO commerce.product (name) VALUES (USER())", true),
         ("DROP TABLE second.other", false),
@@ -104,7 +113,7 @@ async fn at_the_servers(cluster: &LocalCluster, sessions: &mut [Conn]) -> anyhow
         ensure!(called.is_ok() == is_allowed, "{text}: {called:?}");
     }
     let definer = "SELECT CONCAT(definer, ' ', (SELECT MAX(name) FROM product WHERE name LIKE '%@%')) \
-         FROM information_schema.routines WHERE routine_name = 'run'";
+         FROM information_schema.routines WHERE routine_name = 'own'";
     let names: Option<String> = session.query_first(definer).await?;
     let names = names.context("a definer")?;
     ensure!(names.starts_with(&format!("{USER}@% {USER}@")), "{names}");

@@ -126,6 +126,17 @@ async fn probes_that_wait_are_not_lost(bed: &Testbed) {
     timeout(PATIENCE, stored).await.unwrap();
 }
 
+fn beside(bed: &Testbed, plan: &vt_store::Plan, table: &str) -> Beside {
+    Beside {
+        plan: plan.clone(),
+        mysqld: mysqld(),
+        work_dir: bed.path("beside"),
+        into: bed.live.server.clone(),
+        schemas: vec![("d".into(), "side".into())],
+        tables: vec![table.into()],
+    }
+}
+
 async fn a_dropped_table_comes_back_beside(bed: &Testbed) {
     let content = |schema| {
         format!("SELECT *, hidden, f + 0e0, HEX(raw), HEX(b), HEX(p) FROM {schema}.`ord``ers`")
@@ -165,16 +176,8 @@ async fn a_dropped_table_comes_back_beside(bed: &Testbed) {
             .unwrap(),
         plan
     );
-    let order = Beside {
-        plan,
-        mysqld: mysqld(),
-        work_dir: bed.path("beside"),
-        into: bed.live.server.clone(),
-        schemas: vec![("d".into(), "side".into())],
-        tables: vec!["ord`ers".into()],
-    };
-    let run = || {
-        let (store, order) = (bed.store.clone(), order.clone());
+    let run = |table: &str| {
+        let (store, order) = (bed.store.clone(), beside(bed, &plan, table));
         tokio::spawn(async move {
             vt_backup::restore_beside(&store, &order, &Progress::default()).await
         })
@@ -182,14 +185,25 @@ async fn a_dropped_table_comes_back_beside(bed: &Testbed) {
     bed.live
         .sql("CREATE DATABASE side; CREATE TABLE side._vt_restoring_left (i INT)")
         .await;
-    let restored = run().await.unwrap().unwrap();
-    assert_eq!(
-        (restored.gtid, restored.tables, restored.rows),
-        (before, 1, 2)
+    let error = run("ord`ers").await.unwrap().unwrap_err().to_string();
+    assert!(
+        error.contains(
+            "ALTER TABLE `ord``ers` ADD FOREIGN KEY (`parent`) REFERENCES `parent` (`id`)"
+        ),
+        "{error}"
     );
     assert_eq!(bed.live.sql(&content("side")).await, rows);
     assert_eq!(bed.live.sql("SHOW TABLES FROM side").await, "ord`ers");
-    assert_eq!(run().await.unwrap().unwrap_err().code(), "restore.copy");
+    let restored = run("parent").await.unwrap().unwrap();
+    let parents = bed.live.sql("SELECT COUNT(*) FROM side.parent").await;
+    assert_eq!(
+        (restored.gtid, restored.tables, restored.rows.to_string()),
+        (before, 1, parents)
+    );
+    assert_eq!(
+        run("parent").await.unwrap().unwrap_err().code(),
+        "restore.copy"
+    );
 }
 
 /// Simulates a failover that loses transactions: the new primary is restored from the old one, up to the kept GTIDs.

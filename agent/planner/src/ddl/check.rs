@@ -74,7 +74,7 @@ pub fn check_statement(
         return Ok(());
     };
     let mut keys = new_unique_keys(changes);
-    if let Some(key) = keys.find(|it| !it.is_plain && it.spans_shards(entry)) {
+    if let Some(key) = keys.find(|it| !it.is_plain && it.spans_shards(entry, &facts.columns)) {
         return Err(unenforceable(&table, &key, entry));
     }
     check_trigger(
@@ -416,7 +416,7 @@ pub fn unenforceable_keys(
     let unique = keys
         .unique
         .iter()
-        .filter(|it| !it.is_plain && it.spans_shards(entry));
+        .filter(|it| !it.is_plain && it.spans_shards(entry, &facts.columns));
     let foreign = keys.foreign.iter().filter_map(|key| {
         let mut columns = key.columns.iter().filter_map(|it| facts.column(&it.to_lower_name()));
         let column = columns.find(|it| it.is_generated)?;

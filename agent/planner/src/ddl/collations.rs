@@ -109,8 +109,7 @@ fn follows(
             (keeps_bytes || [from, to] == ["latin1", "utf8mb4"])
                 && !equates_more([before, after], function.is_unicode_loose(place))
         } else {
-            let are_exact = before.ends_with("_bin") && after.ends_with("_bin");
-            keeps_bytes && are_exact && function.reads(place) == Reads::Bytes
+            keeps_bytes && after.ends_with("_bin") && function.reads(place) == Reads::Bytes
         };
     }
     // The router gives its own lookup tables the new collation too.

@@ -6,14 +6,18 @@
 use std::collections::BTreeSet;
 
 use vt_sql::{
-    IgnoreCase,
+    IgnoreCase, LexOptions,
     ddl::{DdlStatement, ObjectKind, OnChange, Operation},
+    splice::qualified,
     value::hex,
 };
 use vt_vschema::{CompiledKeyspace, CompiledTable, TableKind};
 
 use super::program_uses::Uses;
-use crate::sharding::ForeignKey;
+use crate::sharding::{ForeignKey, NEUTRAL_SCHEMA, Part, Shard};
+
+/// Stands for a body that cannot be read. Like one that is built at run time, it may do anything.
+const UNKNOWN_BODY: &[u8] = b"EXECUTE s";
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Program {
@@ -75,6 +79,45 @@ impl Program {
         }
     }
 
+    pub fn of_trigger(name: &[u8], body: Vec<u8>) -> Self {
+        Program {
+            kind: "trigger".to_owned(),
+            name: String::from_utf8_lossy(name).into_owned(),
+            table: None,
+            body,
+        }
+    }
+
+    /// `information_schema` shows a body without the escapes in its strings, so that one with a quote seems to end early.
+    /// If this body may be such, returns the query for its real text.
+    pub fn exact_query(&self, shard: &Shard) -> Option<Part> {
+        let count = |byte| self.body.iter().filter(|it| **it == byte).count();
+        let is_exact =
+            self.kind == "view" || count(b'\'') < 3 && count(b'"') < 3 && count(b'\\') == 0;
+        let name = qualified(&shard.schema, self.name.as_bytes());
+        let sql = [b"SHOW CREATE ", self.kind.as_bytes(), b" ", &name].concat();
+        (!is_exact).then(|| Part::new(shard.set, NEUTRAL_SCHEMA.to_owned(), sql))
+    }
+
+    /// Takes the body from the rows of [`Self::exact_query`].
+    pub fn read_exact(&mut self, rows: Vec<Vec<Option<Vec<u8>>>>) {
+        let fields = Vec::from_iter(rows.into_iter().flatten().flatten());
+        let mode = String::from_utf8_lossy(fields.get(1).map_or(&[], Vec::as_slice));
+        let mut texts = fields
+            .iter()
+            .skip(2)
+            .filter(|it| it.starts_with(b"CREATE "));
+        // In that mode a backslash is an ordinary character, and the body is read in the usual one.
+        let text = texts
+            .next()
+            .map(|it| match mode.contains("NO_BACKSLASH_ESCAPES") {
+                true => Vec::from_iter(it.iter().copied().filter(|it| *it != b'\\')),
+                false => it.clone(),
+            });
+        let shown = text.and_then(|it| Self::of(&DdlStatement::parse(&it, &LexOptions::default())));
+        self.body = shown.map_or_else(|| UNKNOWN_BODY.to_vec(), |it| it.body);
+    }
+
     /// Reads a row of [`Programs::query`].
     pub fn of_row(row: Vec<Option<Vec<u8>>>) -> Option<Self> {
         let text = |it: Vec<u8>| String::from_utf8_lossy(&it).into_owned();
@@ -83,8 +126,8 @@ impl Program {
             kind: text(kind?),
             name: text(name?),
             table: table.map(text),
-            // A routine in another language has no SQL to read, like a body that is built at run time.
-            body: body.unwrap_or_else(|| b"EXECUTE s".to_vec()),
+            // A routine in another language has no SQL to read.
+            body: body.unwrap_or_else(|| UNKNOWN_BODY.to_vec()),
         })
     }
 }

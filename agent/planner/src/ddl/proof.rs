@@ -108,7 +108,10 @@ impl Proof<'_> {
     ) -> Option<KeyspaceId> {
         let mut values = Vec::new();
         for (name, field) in vindex.columns.iter().zip(row) {
-            let (kind, bytes) = (facts.column(name)?.kind, field.as_deref()?);
+            let (kind, Some(bytes)) = (facts.column(name)?.kind, field.as_deref()) else {
+                values.push(Value::Null);
+                continue;
+            };
             let digits = || std::str::from_utf8(bytes).ok();
             values.push(match kind {
                 ColumnKind::Integer { .. } => match digits()?.parse() {

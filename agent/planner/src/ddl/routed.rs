@@ -170,7 +170,10 @@ pub fn routed_write_problem(
             "gives ids to rows of table {name}, which only the router can do"
         ))
     } else {
-        let mut spanning = keys.unique.iter().filter(|it| it.spans_shards(own));
+        let mut spanning = keys
+            .unique
+            .iter()
+            .filter(|it| it.spans_shards(own, columns));
         let key = spanning.find(|it| {
             gets_rows || has_trigger || !it.is_plain || it.columns.iter().any(may_change)
         })?;

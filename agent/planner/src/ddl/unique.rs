@@ -189,6 +189,21 @@ impl Changes {
             .collect()
     }
 
+    /// Whether rows may break this key of the table, as it is after the statement or after its reversal.
+    pub fn may_change_key(&self, key: &UniqueKey, facts: &TableFacts) -> bool {
+        let is_changed = |name: &String| {
+            let name = name.to_lower_name();
+            self.retypes(&name)
+                || self.added_column(&name).is_some()
+                || facts.column(&name).is_some_and(|it| it.is_generated)
+        };
+        let mut actions = self.actions.iter();
+        !self.unique_keys.is_empty()
+            || self.drops_key(&key.name)
+            || actions.any(|it| matches!(it, Action::DropColumn(_) | Action::Convert(_)))
+            || key.columns.iter().any(is_changed)
+    }
+
     pub(super) fn drops_key(&self, name: &str) -> bool {
         let is_named = |it: &Action| matches!(it, Action::DropForeignKey(own) if own.text().eq_ignore_case(name));
         self.dropped_keys.iter().any(|it| it.eq_ignore_case(name))

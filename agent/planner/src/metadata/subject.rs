@@ -56,10 +56,11 @@ pub struct Subject {
     schemas: Option<Vec<SchemaName>>,
     /// Whether the query reads a table without a condition on the schema, if only in one branch of a UNION.
     pub is_open: bool,
-    /// Whether one server may answer with only its own schemas, instead of an error, although no schema is named.
-    /// Clients read SCHEMATA when they connect, and a condition that cannot be analysed may name a schema of that
-    /// server.
+    /// Whether it has a condition on the schema that cannot be analysed, and may name one of the session's server.
     pub may_be_partial: bool,
+    /// If it reads nothing but SCHEMATA: the text before and after the table's name, and whether that has an
+    /// alias.
+    pub around_schemata: Option<([Vec<u8>; 2], bool)>,
     /// Whether the query reads only `information_schema` and does not call DATABASE(), so it means the same in every
     /// database.
     pub is_portable: bool,
@@ -77,8 +78,9 @@ impl Subject {
         }
         let own = own_names(sql, 0, question.options);
         let (mut is_portable, mut lists) = (own.is_empty(), Vec::new());
-        let mut edits = Splices::default();
-        for table in &Names::of(&tree, sql, &()).tables {
+        let (mut edits, mut schemata) = (Splices::default(), None);
+        let tables = Names::of(&tree, sql, &()).tables;
+        for table in &tables {
             let Source::Stored { schema, name } = table.source else {
                 is_portable &= !matches!(table.source, Source::Unclear { .. });
                 continue;
@@ -91,7 +93,10 @@ impl Subject {
             // Skip the tables of files and connections, which describe a server and not its keyspaces.
             let listed = Listed::of(Some(INFORMATION_SCHEMA), &name.name_of(sql));
             if let Some(listed) = listed.filter(|it| !it.is_of_file && it.name != "PROCESSLIST") {
-                lists.push((name, listed.name.starts_with("SCHEMATA")));
+                lists.push(name);
+                let parts = [&sql[..schema.unwrap_or(name).start], &sql[name.end..]];
+                schemata = (listed.name == "SCHEMATA")
+                    .then(|| (parts.map(<[u8]>::to_vec), table.alias.is_some()));
             }
             if schema.is_none() {
                 edits.insert(name.start, " information_schema.");
@@ -110,17 +115,18 @@ impl Subject {
                 .collect(),
         };
         let (mut is_open, mut is_tolerated) = (false, true);
-        for (name, lists_schemas) in lists {
+        for name in lists {
             let conditions = reader.conditions(Some(name));
             if reader.all_of(conditions.iter().copied()).is_none() {
                 is_open = true;
-                is_tolerated &= lists_schemas || conditions.iter().any(|it| reader.is_unread(*it));
+                is_tolerated &= conditions.iter().any(|it| reader.is_unread(*it));
             }
         }
         Some(Self {
             schemas: reader.all_of(reader.conditions(None).into_iter()),
             is_open,
             may_be_partial: is_open && is_tolerated,
+            around_schemata: schemata.filter(|_| tables.len() == 1),
             is_portable,
             sql: edits.apply(sql).bytes,
         })
@@ -370,7 +376,7 @@ mod tests {
     fn a_query_counts_as_limited_to_certain_schemas_only_if_every_union_branch_is() {
         let far = "tables WHERE table_schema = 'far'";
         for (from, is_open, may_be_partial) in [
-            ("schemata", true, true),
+            ("schemata", true, false),
             ("schemata, tables", true, false),
             ("tables WHERE table_schema = @db", true, true),
             ("tables WHERE table_schema = CONCAT('f', 'ar')", true, true),

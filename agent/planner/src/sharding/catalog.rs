@@ -2,7 +2,7 @@
 
 pub mod column;
 pub mod details;
-mod key_scope;
+pub mod key_scope;
 pub mod keys;
 pub mod sequence;
 
@@ -201,6 +201,11 @@ pub trait Catalog {
     /// Whether `sql_safe_updates` is on. A server can enforce it only if it gets the client's own WHERE clause.
     fn has_safe_updates(&self) -> bool {
         false
+    }
+
+    /// The session's `collation_connection`, if it is known.
+    fn collation(&self) -> Option<&str> {
+        None
     }
 
     /// Whether the session has MySQL's default for `div_precision_increment`.

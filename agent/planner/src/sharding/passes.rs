@@ -30,6 +30,7 @@ mod update_delete;
 pub mod variables;
 mod views;
 mod vindex_table;
+mod zerofill;
 
 use self::pass::PassFunction::{Change, Insert, Query, Tables, Text, Values};
 use self::pass::PassOption::{NotAfter, Once, Optional, Outermost};
@@ -57,6 +58,7 @@ pub const PASSES: &[Pass] = &[
     pass("queue_comments", Query(skip_locked::version_comments)),
     pass("skip_locked", Query(skip_locked::run)).with(&[Once]),
     pass("named_locks", Query(query::named_locks)),
+    pass("zerofill", Query(zerofill::run)),
     pass("constants", Query(constants::run)),
     pass("automatic_keys", Query(query::automatic_keys)),
     pass("found_rows", Query(found_rows::run)),

@@ -10,6 +10,7 @@ pub mod whole_groups;
 use std::collections::BTreeSet;
 
 use self::joins::follow_joins;
+use crate::sharding::catalog::key_scope::loose_column;
 use crate::sharding::context::Statement;
 use crate::sharding::lookup;
 use crate::sharding::plan::Scatter;
@@ -45,7 +46,10 @@ pub fn narrow<'a>(statement: &Statement<'a>, all: &mut [RoutedTable<'a>]) -> Res
         let shards = read.flat_map(|it| it.shards.iter().map(|shard| (it.keyspace.name, *shard)));
         Scatter {
             shards: shards.collect::<BTreeSet<_>>().len(),
-            advice: all.iter().filter(scatters).find_map(advice),
+            advice: all
+                .iter()
+                .filter(scatters)
+                .find_map(|it| advice(statement, it)),
             is_narrowed: false,
         }
     });
@@ -64,8 +68,14 @@ pub fn narrow<'a>(statement: &Statement<'a>, all: &mut [RoutedTable<'a>]) -> Res
     }
 }
 
-fn advice(table: &RoutedTable<'_>) -> Option<String> {
+fn advice(statement: &Statement<'_>, table: &RoutedTable<'_>) -> Option<String> {
     let name = String::from_utf8_lossy(&table.name);
+    if let Some(column) = loose_column(table.table?.primary()?, table.columns(statement)) {
+        return Some(format!(
+            "give {name}.{} a _bin collation, or the vindex text_xxhash",
+            column.name
+        ));
+    }
     let columns = table.table?.primary()?.columns.iter();
     let columns: Vec<_> = columns.map(|it| format!("{name}.{it}")).collect();
     Some(format!("add a condition on {}", columns.join(" and ")))
@@ -89,6 +99,7 @@ fn limit(statement: &Statement<'_>, all: &[RoutedTable<'_>], used: &mut RoutedTa
         let vindex = &table.vindexes[candidate.vindex];
         let columns = &vindex.columns[..candidate.column_count];
         let found = match vindex.vindex.function() {
+            Some(_) if loose_column(vindex, used.columns(statement)).is_some() => None,
             Some(function) => conditions::shards(statement, all, used, columns, function),
             None => lookup::shards(statement, used, vindex),
         };

@@ -10,6 +10,7 @@ use super::catalog::Catalog;
 use super::context::{Statement, inspect};
 use super::plan::{Answers, Plan};
 use super::route;
+use super::select::hints::may_have_zero_part;
 use super::template::Skeleton;
 
 /// Passes that are known to copy the literals of WHERE without looking at their values.
@@ -116,7 +117,7 @@ fn is_reusable(plan: &Plan) -> bool {
 fn is_plain(text: &[u8], kind: TokenKind) -> bool {
     match kind {
         TokenKind::Number => text.len() < 19 && text.iter().all(u8::is_ascii_digit),
-        TokenKind::Text => text.starts_with(b"'"),
+        TokenKind::Text => text.starts_with(b"'") && !may_have_zero_part(text),
         _ => false,
     }
 }

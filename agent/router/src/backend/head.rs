@@ -104,6 +104,17 @@ fn with_origin(own: &[u8], origin: &[u8]) -> Option<Vec<u8>> {
     Some(out)
 }
 
+/// The number of characters to which the column's numbers are padded, if it is ZEROFILL.
+pub fn padded_width(definition: &[u8]) -> Option<usize> {
+    const ZEROFILL: u8 = 64;
+    /// The integer types, FLOAT, DOUBLE and DECIMAL. A YEAR has the flag too.
+    const NUMBERS: [u8; 8] = [1, 2, 3, 4, 5, 8, 9, 246];
+    let (_, &[_, _, _, width, 0, 0, 0, kind, flags, ..]) = fields(definition)? else {
+        return None;
+    };
+    (flags & ZEROFILL != 0 && NUMBERS.contains(&kind)).then_some(width.into())
+}
+
 /// Splits a column definition into catalog, schema, table, org_table, name, org_name and the fixed-length rest.
 fn fields(definition: &[u8]) -> Option<([&[u8]; 6], &[u8])> {
     let mut reader = PayloadReader::new(definition);

@@ -24,6 +24,9 @@ use crate::pool::bucket::{Login, PoolKey, Purpose};
 use crate::pool::place::ServerPlace;
 use crate::state::{Database, Role, State};
 
+/// The most lag of a replica that serves `@split`, unless a setting has another limit.
+const SPLIT_LAG_MAX_MS: u64 = 10_000;
+
 /// How many shard targets a session remembers the chosen server for.
 const AIMED_MAX: usize = 16;
 
@@ -384,12 +387,18 @@ fn replica(
     kind: TabletKind,
 ) -> Option<Server> {
     let lag_max = state.common.variables.replica_lag_max_ms(&worker.reads);
+    // A session that has not asked for replicas by name is better served by the primary than by old rows.
+    let has_choice = lag_max.is_none()
+        && state.role() == Role::Split
+        && set.primary.is_some()
+        && set.state == ServingState::Serving;
     let snapshot = worker.topology.load();
     let fit: Vec<Candidate<'_>> = set
         .replicas
         .iter()
         .filter(|replica| replica.kind == kind && replica.serves_reads())
         .filter(|replica| lag_max.is_none_or(|max| replica.lag_ms.is_some_and(|lag| lag <= max)))
+        .filter(|replica| !has_choice || replica.lag_ms <= Some(SPLIT_LAG_MAX_MS))
         .filter(|replica| !worker.is_shunned(&replica.mysql))
         .map(|replica| Candidate {
             endpoint: &replica.mysql,

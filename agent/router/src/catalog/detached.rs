@@ -123,6 +123,7 @@ impl StatementCatalog {
             temporary_tables: self.temporary_tables.clone(),
             table_user: self.table_user.clone(),
             is_private: self.is_private,
+            collation: self.collation.clone(),
             has_usual_precision: self.has_usual_precision,
             has_wide_charset: self.has_wide_charset,
             has_snapshot: self.has_snapshot,

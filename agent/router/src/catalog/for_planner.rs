@@ -178,6 +178,10 @@ impl<K: Defines, T: Thread> Catalog for StatementCatalog<K, T> {
         !self.has_wide_charset
     }
 
+    fn collation(&self) -> Option<&str> {
+        Some(&self.collation)
+    }
+
     fn has_usual_precision(&self) -> bool {
         self.has_usual_precision
     }

@@ -1,6 +1,7 @@
 //! What a thread has learnt from earlier queries over several shards, by their text without its literals: plans, types,
 //! estimates, column definitions, and whether short pages are enough.
 
+use std::borrow::Cow;
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 
@@ -43,9 +44,10 @@ enum Stage {
 }
 
 /// All that the plan of a query without side effects depends on, apart from its text and the keyspace.
-#[derive(Clone, Copy, PartialEq, Eq, Hash)]
+#[derive(Clone, PartialEq, Eq, Hash)]
 struct Circumstances {
     dialect: (LexOptions, Modes),
+    collation: Cow<'static, str>,
     switches: [bool; 7],
 }
 
@@ -93,6 +95,7 @@ impl StatementCatalog {
     fn circumstances(&self, state: &State) -> Option<Circumstances> {
         self.left_out.is_empty().then(|| Circumstances {
             dialect: (state.common.lex, state.modes()),
+            collation: self.collation.clone(),
             switches: [
                 self.own.is_some(),
                 self.has_usual_precision,

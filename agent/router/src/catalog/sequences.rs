@@ -252,6 +252,7 @@ mod tests {
             layouts: Vec::new(),
             last_switch: None,
             online_ddl: false,
+            is_changing_columns: false,
             transaction_mode: None,
         };
         snapshot.keyspaces = vec![Arc::new(route.clone())];

@@ -24,6 +24,7 @@ fn shop(sets: [&str; 2]) -> Arc<KeyspaceRoute> {
         layouts: Vec::new(),
         last_switch: None,
         online_ddl: false,
+        is_changing_columns: false,
         transaction_mode: None,
     })
 }

@@ -41,8 +41,8 @@ pub fn may_delete_from_several(sql: &[u8], options: &LexOptions) -> bool {
             .any(|it| is(it, ","))
 }
 
-/// The keyspace and name of each table that a DELETE removes rows from. Empty if it has a syntax error.
-pub fn deleted_tables(
+/// The keyspace and name of each table that a statement changes. Empty if it has a syntax error.
+pub fn changed_tables(
     sql: &[u8],
     (own, charset): (&str, &str),
     (options, modes): (&LexOptions, Modes),
@@ -231,7 +231,7 @@ mod tests {
             return "not parsed".to_owned();
         }
         let dialect = (&options, Modes::default());
-        let tables = deleted_tables(sql.as_bytes(), ("own", "utf8mb4"), dialect);
+        let tables = changed_tables(sql.as_bytes(), ("own", "utf8mb4"), dialect);
         Vec::from_iter(tables.iter().map(|it| format!("{}.{}", it.0, it.1))).join(" ")
     }
 

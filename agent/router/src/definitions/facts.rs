@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use vt_interpreter::Row;
+use vt_planner::ddl::Program;
 use vt_planner::ddl::{
     Cascade, Changes, TableFacts, UniqueCheck, altered_lookup_table, lookup_table,
 };
@@ -193,10 +194,13 @@ impl<'a> Inspector<'a> {
             .account
             .catalog_rows(&Details::triggers(&self.first, table))
             .await?;
-        facts.triggers = triggers
-            .into_iter()
-            .filter_map(|it| it.into_iter().next()?)
-            .collect();
+        for row in triggers {
+            if let [Some(body), _, Some(name)] = &row[..] {
+                let mut trigger = Program::of_trigger(name, body.clone());
+                self.read_exact(&mut trigger, &self.first).await?;
+                facts.triggers.push(trigger.body);
+            }
+        }
         for part in Details::filled_shards(self.keyspace().shards, 0, table) {
             // Treat a missing table as empty: an interrupted CREATE, DROP or RENAME may leave it in only some shards.
             let rows = if_table_exists(self.account.table_rows(self.keyspace().name, &part).await)?

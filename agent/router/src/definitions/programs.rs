@@ -19,6 +19,17 @@ impl Inspector<'_> {
         self.programs_at(self.any_shard(), false).await
     }
 
+    pub(super) async fn read_exact(
+        &self,
+        program: &mut Program,
+        shard: &Shard,
+    ) -> Result<(), Failure> {
+        if let Some(part) = program.exact_query(shard) {
+            program.read_exact(self.account.catalog_rows(&part).await?);
+        }
+        Ok(())
+    }
+
     /// `adds_one`: the caller will add a program, which needs the foreign keys even if there is no other.
     async fn programs_at(&self, shard: &Shard, adds_one: bool) -> Result<Programs, Failure> {
         let rows = self
@@ -28,6 +39,9 @@ impl Inspector<'_> {
             all: rows.into_iter().filter_map(Program::of_row).collect(),
             foreign_keys: Vec::new(),
         };
+        for program in &mut programs.all {
+            self.read_exact(program, shard).await?;
+        }
         if adds_one || programs.all.iter().any(|it| it.kind != "view") {
             let rows = self
                 .catalog_at(shard, Keys::query_of_schema(&shard.schema))

@@ -11,6 +11,7 @@ use crate::backend::own_account::{if_table_exists, number};
 
 /// How many rows per shard are sampled. If the hash function has changed, nearly all are in the wrong shard.
 pub(super) const SAMPLE_ROWS: usize = 1_000;
+const PAGE_ROWS: usize = 200_000;
 
 impl Inspector<'_> {
     pub(super) async fn holds(
@@ -34,23 +35,19 @@ impl Inspector<'_> {
         (self.keyspace().owners)(id, &id.next())
     }
 
-    /// Whether sampled rows are in the right shards. `reads_last` adds the largest key, which may need a table scan.
+    /// Whether the rows are in the right shards: all of them if `reads_all`, and otherwise a sample.
     pub(super) async fn are_placed(
         &self,
         facts: &TableFacts,
         vindex: &TableVindex,
         is_primary: bool,
-        reads_last: bool,
+        reads_all: bool,
     ) -> Result<bool, Failure> {
-        // Also sample the largest key: an order-preserving vindex may place the first rows correctly, but not the last.
-        let first = quoted_name(&vindex.columns[0]);
-        let orders = [
-            format!("LIMIT {SAMPLE_ROWS}"),
-            format!("ORDER BY {first} DESC LIMIT 1"),
-        ];
         for index in &facts.filled_shards {
             let shard = &self.keyspace().shards[*index];
-            for order in &orders {
+            let (mut offset, mut count) = (0, SAMPLE_ROWS);
+            loop {
+                let order = &format!("LIMIT {offset}, {count}");
                 let rows = self
                     .rows_at(
                         shard,
@@ -66,9 +63,11 @@ impl Inspector<'_> {
                 }) {
                     return Ok(false);
                 }
-                if rows.len() < SAMPLE_ROWS || !reads_last {
+                if rows.len() < count || !reads_all {
                     break;
                 }
+                // The pages overlap, so that a row that is deleted meanwhile hides no other.
+                (offset, count) = (offset + count - SAMPLE_ROWS, PAGE_ROWS);
             }
         }
         Ok(true)

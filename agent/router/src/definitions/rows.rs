@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 use vt_planner::ddl::{Changes, KeyValue, TableFacts, UniqueCheck, Verb, check_reference_copies};
-use vt_planner::sharding::ColumnKind;
+use vt_planner::sharding::{Column, ColumnKind};
 use vt_proto::workflow::DUPLICATE_MARK;
-use vt_sql::{LexOptions, ddl::Divergence, splice::quoted_name};
+use vt_sql::{LexOptions, ddl::Divergence, splice::quoted_name, value::Form};
 use vt_vschema::{CompiledKeyspace, CompiledTable, TableKind};
 
 use super::{Inspector, refusal};
@@ -17,6 +17,7 @@ use crate::backend::Failure;
 pub(super) const SEARCH_TIME_MAX: Duration = Duration::from_secs(45);
 /// The most key hashes that the router compares in memory across replica sets.
 const HASHES_MAX: usize = 500_000;
+const THROUGH_A_ROUTER: &str = "send the ALTER with `vtctl sql`, or with --strategy online --no-wait, which check all rows afterwards";
 const TIMED_OUT: u16 = 3024;
 
 /// A SQL expression that is equal for equal keys, and NULL if any part is NULL.
@@ -74,23 +75,47 @@ impl Inspector<'_> {
         Ok(false)
     }
 
-    /// Checks a statement that agents or workflows run in each shard against the rows. Returns warnings.
+    /// A TIMESTAMP column with a value that its local time in this zone does not bring back.
+    pub async fn moved_timestamp(
+        &self,
+        table: &[u8],
+        zone: &[u8],
+    ) -> Result<Option<String>, Failure> {
+        let facts = self.columns(table).await?;
+        let zone = String::from_utf8_lossy(zone).replace(['\'', '\\', '*'], "");
+        let is_stored = |it: &&Column| it.form == Form::Timestamp && !it.is_generated;
+        for column in facts.columns.iter().filter(is_stored) {
+            let name = quoted_name(&column.name);
+            for shard in self.keyspace().shards {
+                let sql = format!(
+                    "SELECT /*+ SET_VAR(time_zone = '{zone}') */ 1 FROM {}.{} \
+                     WHERE {name} + 0 <> 0 AND UNIX_TIMESTAMP({name}) <> UNIX_TIMESTAMP(CAST({name} AS DATETIME(6))) LIMIT 1",
+                    quoted_name(&shard.schema),
+                    quoted_name(&facts.name())
+                );
+                if !self.rows_at(shard, sql).await?.is_empty() {
+                    return Ok(Some(column.name.clone()));
+                }
+            }
+        }
+        Ok(None)
+    }
+
+    /// Checks a statement that agents or workflows run in each shard against the rows. A workflow's keys are checked again
+    /// after its switch, so for it this only saves a copy that would be in vain.
     pub(super) async fn check_rows(
         &self,
         (sql, is_copy): (&str, bool),
         vschema: &CompiledKeyspace,
         deadline: Instant,
-    ) -> Result<Vec<String>, Failure> {
+    ) -> Result<(), Failure> {
         // Refuse DDL that makes replicas diverge. Agents do too, but only in the shards that have rows.
         for divergence in Divergence::find(sql, &LexOptions::default()) {
             if divergence.session_query().is_none() && self.would_diverge(&divergence).await? {
                 return Err(refusal(divergence.refusal()));
             }
         }
-        let (changes, mut warnings) = (
-            Changes::read(sql.as_bytes(), &LexOptions::default()),
-            Vec::new(),
-        );
+        let changes = Changes::read(sql.as_bytes(), &LexOptions::default());
         let name = changes
             .tables
             .first()
@@ -100,12 +125,12 @@ impl Inspector<'_> {
                 .await?;
         }
         let Some((name, entry)) = name.and_then(|it| Some((it, vschema.table(it)?))) else {
-            return Ok(warnings);
+            return Ok(());
         };
         let has_copies =
             matches!(entry.kind, TableKind::Reference { .. }) && self.has_several_shards();
         if !has_copies && !changes.affects_unique_keys() {
-            return Ok(warnings);
+            return Ok(());
         }
         let facts = self.facts(name).await?;
         if has_copies {
@@ -121,23 +146,33 @@ impl Inspector<'_> {
                         .await?;
                     continue;
                 }
+                UniqueCheck::Warn(_) if is_copy => continue,
                 UniqueCheck::Warn(text) => {
-                    warnings.push(text.to_owned());
-                    continue;
+                    return Err(refusal(format!("{text}. Or {THROUGH_A_ROUTER}")));
                 }
             };
             let columns = Vec::from_iter(key.iter().map(|it| it.column.name.as_str())).join(", ");
             let values = Vec::from_iter(key.iter().map(|it| it.sql.as_str())).join(", ");
             let subject = format!("the new unique key ({columns}) of {}", facts.name());
-            match self.has_duplicate(&facts, &key_hash(&key), deadline).await? {
+            match self
+                .has_duplicate(&facts, &key_hash(&key), deadline)
+                .await?
+            {
                 Some(false) => {}
-                Some(true) => return Err(refusal(format!(
-                    "Duplicate entry for {subject} {DUPLICATE_MARK}: find the rows with GROUP BY {values} HAVING COUNT(*) > 1, and change them"
-                ))),
-                None => warnings.push(format!("could not check {subject} for duplicates across shards, because the table is too large")),
+                Some(true) => {
+                    return Err(refusal(format!(
+                        "Duplicate entry for {subject} {DUPLICATE_MARK}: find the rows with GROUP BY {values} HAVING COUNT(*) > 1, and change them"
+                    )));
+                }
+                None if is_copy => {}
+                None => {
+                    return Err(refusal(format!(
+                        "the table is too large to check {subject} beforehand; {THROUGH_A_ROUTER}"
+                    )));
+                }
             }
         }
-        Ok(warnings)
+        Ok(())
     }
 
     /// Refuses to make a column of a unique key NOT NULL if it has NULL, and `is_lenient`, a condition in SQL, holds.

@@ -10,6 +10,7 @@ use vt_wire::response::read_column_count;
 use vt_wire::{Capabilities, Malformed, PayloadReader};
 
 use super::moves::Watcher;
+use super::zerofill::Widths;
 use super::{Executor, Reply};
 use crate::backend::renamed::{binary_lead, width};
 use crate::backend::sink::write_within;
@@ -43,6 +44,7 @@ struct Merge<'a> {
     is_held: bool,
     /// The rows must be held until it is known that none has changed shards meanwhile.
     is_watched: bool,
+    widths: Option<Widths>,
     has_zero_date: bool,
     short_page: Option<ShortPage>,
     /// The short page may lack rows, or is too large to hold until that is known.
@@ -129,6 +131,7 @@ impl RowSender<'_, '_> {
             out: Vec::new(),
             is_held: order.is_some_and(|it| it.page.is_some()) || may_lose_deadlock,
             is_watched,
+            widths: Widths::of(context.origins.as_ref(), self.is_binary),
             has_zero_date: false,
             short_page: order.and_then(Merged::short_page),
             needs_whole_pages: false,
@@ -221,7 +224,7 @@ impl Merge<'_> {
         let Some(order) = self.order.filter(|it| it.has_sort_key()) else {
             for stream in all {
                 for row in stream.rows.drain(..) {
-                    self.put_row(&row);
+                    self.put_row(&row)?;
                 }
                 // Read the servers in a fixed order: otherwise LIMIT pages without ORDER BY could overlap.
                 if self.order.is_some() && !stream.is_whole {
@@ -251,7 +254,7 @@ impl Merge<'_> {
                 self.needs_whole_pages |= short_page.is_some_and(|it| !it.add(&self.last_key));
             }
             let row = self.without_key(row)?;
-            self.put_row(&row);
+            self.put_row(&row)?;
         }
         Ok(())
     }
@@ -304,13 +307,16 @@ impl Merge<'_> {
         Ok(row)
     }
 
-    fn put_row(&mut self, row: &[u8]) {
+    fn put_row(&mut self, row: &[u8]) -> Result<(), Malformed> {
         if self.rows < self.page.end() {
             self.rows += 1;
-            if self.rows > self.page.offset {
-                self.put(row);
+            match &self.widths {
+                _ if self.rows <= self.page.offset => {}
+                Some(widths) => self.put(&widths.pad(row)?),
+                None => self.put(row),
             }
         }
+        Ok(())
     }
 
     fn put(&mut self, payload: &[u8]) {

@@ -353,6 +353,7 @@ impl Executor<'_> {
         catalog.has_safe_updates = self.state.has_setting(b"sql_safe_updates", b"ON");
         catalog.skips_key_checks = !self.state.checks_foreign_keys();
         catalog.has_usual_precision = increment.is_none_or(|it| it == b"4");
+        catalog.collation = self.state.collation();
         catalog.has_wide_charset = self.state.has_wide_charset();
         let spacing = |name: &[u8]| self.state.number_setting(name).unwrap_or(1);
         catalog.id_spacing = IdSpacing {

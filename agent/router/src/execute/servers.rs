@@ -21,11 +21,13 @@ use super::undo::Undo;
 use super::vexplain::{STEPS_MAX, SentStatement};
 use super::{Executor, ServerStatement};
 use crate::analysis::analyse;
+use crate::backend::Worker;
 use crate::backend::own_account::OwnAccount;
 use crate::backend::sink::Goal;
 use crate::backend::streams::{Feed, Streams};
 use crate::backend::{Failure, Request, Target};
 use crate::catalog::StatementCatalog;
+use crate::elsewhere::Elsewhere;
 use crate::error::RouterError;
 use crate::observe::metrics::QueryKind;
 use crate::rights::tables::rights_on_any_spelling;
@@ -34,6 +36,19 @@ use crate::transaction::parallel::fill;
 
 /// A short lock timeout: a session's extra connection could wait for an ALTER that waits for the same session.
 const SHORT_LOCK_WAIT: &[u8] = b"SET_VAR(lock_wait_timeout = 1)";
+
+/// The target for a statement that names no keyspace, if the session's own connection is bound to another replica
+/// set than that of its database. Without a target, the statement would be refused there.
+fn target_away_from_home(worker: &Worker, state: &State) -> Option<Target> {
+    let held = state.lease_target().filter(|_| state.is_bound())?;
+    let home = unsharded_target(worker, &[state.database_name().to_owned()])?;
+    if home.replica_set == held.replica_set {
+        return None;
+    }
+    // Only in an unsharded database can such a statement have tables.
+    let is_sharded = worker.catalog_for(state, &[], false).is_some();
+    Some(if is_sharded { held } else { home })
+}
 
 impl Servers for Executor<'_> {
     type Scope = StatementCatalog;
@@ -386,6 +401,13 @@ impl Servers for Executor<'_> {
         Ok(Box::pin(self.transaction.confirm_primaries(self.worker, self.state)).await?)
     }
 
+    fn hears_of_vschemas(&self) -> bool {
+        self.shared
+            .elsewhere
+            .as_ref()
+            .is_none_or(Elsewhere::is_connected)
+    }
+
     fn rely_on_locks(&mut self) {
         self.state.relies_on_locks = true;
     }
@@ -442,7 +464,9 @@ impl Executor<'_> {
                     unsharded_target(self.worker, &analyse(&sql, &self.state.common.lex)?.schemas);
                 // Prefer the session's own connection, because the query may read its variables.
                 let own = || self.state.lease_target().filter(|_| self.state.pins.state);
-                named.or_else(own).or_else(|| self.target_away_from_home())
+                named
+                    .or_else(own)
+                    .or_else(|| target_away_from_home(self.worker, self.state))
             }
         };
         let sql = if self.transaction.reads_uncommitted() {
@@ -451,22 +475,6 @@ impl Executor<'_> {
             sql
         };
         Ok(ServerStatement { target, sql })
-    }
-
-    /// The target for a statement that names no keyspace, if the session's own connection is bound to another replica
-    /// set than that of its database. Without a target, the statement would be refused there.
-    fn target_away_from_home(&self) -> Option<Target> {
-        let held = self
-            .state
-            .lease_target()
-            .filter(|_| self.state.is_bound())?;
-        let home = unsharded_target(self.worker, &[self.state.database_name().to_owned()])?;
-        if home.replica_set == held.replica_set {
-            return None;
-        }
-        // Only in an unsharded database can such a statement have tables.
-        let is_sharded = self.worker.catalog_for(self.state, &[], false).is_some();
-        Some(if is_sharded { held } else { home })
     }
 
     /// Runs a query and sends its rows to `feed`. An error from the server becomes a `Failure`.

@@ -7,11 +7,13 @@ use vt_wire::packet::put_packet;
 
 use super::merge::RowSender;
 use super::moves::Watcher;
+use super::zerofill::Widths;
 use super::{Executor, Reply};
 use crate::backend::Failure;
 use crate::backend::diagnostics::Diagnostics;
 use crate::backend::sink::{KEPT_LENGTH_MAX, write_within};
 use crate::catalog::StatementCatalog;
+use crate::error::RouterError;
 use crate::transaction::parallel::fill;
 
 /// The outcome of a LIMIT query that joins only a table's first rows, and so is correct only if it fills the LIMIT.
@@ -32,7 +34,9 @@ impl Executor<'_> {
         } else {
             let is_fixed =
                 self.context.only_reads || self.transaction.has_default_isolation(self.state);
-            is_fixed && !self.state.pins.state && !self.transaction.allows_dirty_reads(self.state)
+            is_fixed
+                && !self.state.pins.has_table_locks
+                && !self.transaction.allows_dirty_reads(self.state)
         }
     }
 
@@ -110,11 +114,17 @@ impl RowSender<'_, '_> {
         let request = executor.request_in(&executor.statement_of(part.clone())?, self.is_binary)?;
         let prepared = request.execution();
         let (mut wire, mut rows) = (Vec::new(), 0);
+        let widths = Widths::of(executor.context.origins.as_ref(), self.is_binary);
         let read = executor.read_in_parallel(vec![request], async |mut streams, client| {
             while !streams.is_over() {
                 fill(&mut streams, client).await?;
                 let stream = &mut streams.all[0];
                 rows += stream.rows.len() as u64;
+                if let Some(widths) = &widths {
+                    for row in &mut stream.rows {
+                        *row = widths.pad(row).map_err(RouterError::from)?;
+                    }
+                }
                 for payload in stream.head.drain(..).chain(stream.rows.drain(..)) {
                     if wire.len() <= KEPT_LENGTH_MAX {
                         sequence = put_packet(&mut wire, sequence, &payload);

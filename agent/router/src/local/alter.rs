@@ -7,11 +7,11 @@ use vt_sql::ddl::{
     ALGORITHM_REFUSALS, AlterSettings, Divergence, TableChange, decode, defined_table,
 };
 use vt_sql::splice::qualified;
-use vt_wire::error_code::{NOT_SUPPORTED_YET, sql_state};
 
 use super::migrations::{Migrations, cannot_copy, refused, uuid_row};
-use super::writes::watches_write;
-use super::{LocalReply, long_transactions};
+use super::moved_timestamps;
+use super::writes::{divergence_error, watches_write};
+use super::{LocalReply, events, long_transactions};
 use crate::analysis::prepare::{Source, source};
 use crate::analysis::statements_with_text;
 use crate::backend::own_account::if_table_exists;
@@ -65,7 +65,9 @@ fn needs_copy(error: &RouterError) -> bool {
 
 /// Whether the router must handle this ALTER when it runs: to run it online, or to check for replica divergence.
 pub fn watches_alter(worker: &Worker, state: &State, sql: &[u8]) -> bool {
-    keyspace_for_online(worker, state, sql).is_some() || !divergences(state, sql).is_empty()
+    keyspace_for_online(worker, state, sql).is_some()
+        || !divergences(state, sql).is_empty()
+        || events::keyspace_of(state, sql).is_some()
 }
 
 /// Whether a multi-statement query may contain an ALTER or a write that the router must run online or check first.
@@ -92,6 +94,17 @@ pub fn watches_one_of(worker: &Worker, state: &State, sql: &[u8]) -> bool {
     })
 }
 
+/// The reply to DDL, which has no rows.
+impl From<Reply> for LocalReply {
+    fn from(reply: Reply) -> Self {
+        match reply {
+            Reply::Changed(changes, _) => Self::Changed(changes),
+            Reply::Packets(answer) => Self::Packets(answer),
+            _ => Self::Done,
+        }
+    }
+}
+
 /// Runs an ALTER TABLE as a workflow if its keyspace or `@@ddl_strategy` says so; else checks it is safe to replicate.
 pub struct OnlineAlter<'e, 'a> {
     pub executor: &'e mut Executor<'a>,
@@ -100,15 +113,19 @@ pub struct OnlineAlter<'e, 'a> {
 impl OnlineAlter<'_, '_> {
     /// Runs an ALTER TABLE online if that applies. `None` if the statement should go to the servers unchanged.
     pub async fn alter_online(&mut self, sql: &[u8]) -> Result<Option<LocalReply>, Failure> {
+        if let Some(reply) = Box::pin(events::answer(self.executor, sql)).await? {
+            return Ok(Some(reply));
+        }
         let outcome = self.alter_by_workflow(sql).await?;
         if outcome.is_none() && self.executor.state.broken.is_none() {
             self.check_replicas_agree(sql).await?;
-            self.wait_for_long_transactions(sql).await?;
+            self.prepare_table(sql).await?;
         }
         Ok(outcome)
     }
 
-    async fn wait_for_long_transactions(&mut self, sql: &[u8]) -> Result<(), Failure> {
+    /// Refuses an ALTER that would move TIMESTAMPs, and waits for the long transactions that would block any other.
+    async fn prepare_table(&mut self, sql: &[u8]) -> Result<(), Failure> {
         let state = &*self.executor.state;
         let is_free =
             !state.pins.has_table_locks && matches!(state.role(), Role::Primary | Role::Split);
@@ -119,6 +136,9 @@ impl OnlineAlter<'_, '_> {
         if self.is_temporary(&keyspace, &name).await.unwrap_or(true) {
             return Ok(());
         }
+        let text = decode(sql, &self.executor.state.charset());
+        let change = TableChange::parse(&text, &self.executor.state.common.lex.for_utf8());
+        moved_timestamps::check(self.executor, &keyspace, &change.unwrap_or_default(), sql).await?;
         long_transactions::wait_for(self.executor, (&keyspace, &table), sql).await
     }
 
@@ -208,22 +228,15 @@ impl OnlineAlter<'_, '_> {
         };
         self.executor.check_syntax(sql).await?;
         self.check_replicas_agree(sql).await?;
-        Ok(Some(
-            match run_yielding(self.executor, keyspace, &statement).await? {
-                Reply::Changed(changes, _) => LocalReply::Changed(changes),
-                Reply::Packets(answer) => LocalReply::Packets(answer),
-                _ => LocalReply::Done,
-            },
-        ))
+        let reply = run_yielding(self.executor, keyspace, &statement).await?;
+        Ok(Some(reply.into()))
     }
 
     /// Refuses a statement after which the replicas would have other values than the primary.
     async fn check_replicas_agree(&mut self, sql: &[u8]) -> Result<(), Failure> {
         for divergence in divergences(self.executor.state, sql) {
             if self.would_diverge(&divergence, sql).await? {
-                let code = NOT_SUPPORTED_YET;
-                let message = format!("vitrail: {}", divergence.refusal());
-                return Err(RouterError::of_server(code, sql_state(code), message).into());
+                return Err(divergence_error(&divergence));
             }
         }
         Ok(())

@@ -17,7 +17,7 @@ use crate::Shared;
 use crate::admission::Admission;
 use crate::backend::diagnostics::Diagnostics;
 use crate::backend::internal::{request, run_once};
-use crate::backend::{Failure, Worker};
+use crate::backend::{Failure, Target, Worker};
 use crate::error::{RouterError, WorkflowError};
 use crate::execute::Executor;
 use crate::rights;
@@ -31,9 +31,13 @@ const SCHEMA_EXISTS: u16 = 1007;
 /// MySQL's ER_DB_DROP_EXISTS.
 const SCHEMA_MISSING: u16 = 1008;
 
-/// Whether `error` is the router's default refusal of CREATE or DROP DATABASE, which this module may override.
+/// Whether `error` is the router's default refusal of CREATE, ALTER or DROP DATABASE, which this module may override.
 pub fn is_of_database(error: &RouterError) -> bool {
-    [REFUSED, RouterError::Unsupported(Unsupported::DropDatabase)].contains(error)
+    use Unsupported::{AlterDatabase, CreateDatabase, DropDatabase};
+    matches!(
+        error,
+        RouterError::Unsupported(CreateDatabase | AlterDatabase | DropDatabase)
+    )
 }
 
 /// `Ok(None)` if done; `Ok(Some(error))` if there was nothing to do, as when the database already exists.
@@ -213,27 +217,38 @@ impl KeyspaceEditor<'_> {
         })
     }
 
-    /// Runs CREATE, ALTER or DROP DATABASE on the keyspace's primary, using a connection without a default schema.
     async fn at_home(&mut self, keyspace: &str, sql: &[u8]) -> Result<(), RouterError> {
-        const STAND_IN: &[u8] = b"DO 0";
-        let mut state = self.state.fork();
-        state.common.database = None;
-        state.status = state.status.with(ServerStatus::AUTOCOMMIT);
-        let mut request = request(STAND_IN, &state)?;
-        let head = &request.wire[HEADER_LENGTH..request.wire.len() - STAND_IN.len()];
-        let payload = [head, sql].concat();
-        request.wire.clear();
-        put_packet(&mut request.wire, 0, &payload);
-        request.is_read_only = false;
-        request.traits = Traits::IMPLICIT_COMMIT;
-        request.schemas = vec![keyspace.to_owned()];
-        match run_once(self.worker, &mut state, &mut request).await {
-            Ok(_) => Ok(()),
-            Err(Failure::Answer(error) | Failure::AnswerAfterPart(error, _)) => Err(error),
-            Err(Failure::Client(error)) => Err(RouterError::Keyspace {
-                keyspace: keyspace.to_owned(),
-                reason: error.to_string(),
-            }),
-        }
+        change_schema(self.worker, self.state, (keyspace, None), sql).await
+    }
+}
+
+/// Runs CREATE, ALTER or DROP DATABASE at `shard`, or else on the keyspace's primary without a default schema.
+pub(super) async fn change_schema(
+    worker: &Worker,
+    state: &State,
+    (keyspace, shard): (&str, Option<Target>),
+    sql: &[u8],
+) -> Result<(), RouterError> {
+    // The analysis refuses these statements, so it is shown another.
+    const STAND_IN: &[u8] = b"DO 0";
+    let mut state = state.fork();
+    state.common.database = None;
+    state.status = state.status.with(ServerStatus::AUTOCOMMIT);
+    let mut request = request(STAND_IN, &state)?;
+    let head = &request.wire[HEADER_LENGTH..request.wire.len() - STAND_IN.len()];
+    let payload = [head, sql].concat();
+    request.wire.clear();
+    put_packet(&mut request.wire, 0, &payload);
+    request.is_read_only = false;
+    request.traits = Traits::IMPLICIT_COMMIT;
+    request.schemas = Vec::from_iter(shard.is_none().then(|| keyspace.to_owned()));
+    request.target = shard;
+    match run_once(worker, &mut state, &mut request).await {
+        Ok(_) => Ok(()),
+        Err(Failure::Answer(error) | Failure::AnswerAfterPart(error, _)) => Err(error),
+        Err(Failure::Client(error)) => Err(RouterError::Keyspace {
+            keyspace: keyspace.to_owned(),
+            reason: error.to_string(),
+        }),
     }
 }

@@ -126,6 +126,7 @@ mod tests {
                 routing_rules: None,
                 last_switch: None,
                 online_ddl: false,
+                is_changing_columns: false,
                 transaction_mode: None,
                 handovers: Vec::new(),
                 layouts: Vec::new(),

@@ -1,15 +1,17 @@
-//! The checks that the router makes before a write, however the client sends it: of a DELETE from several tables, and of
-//! a write to a shard that the session has chosen by its name.
+//! The checks that the router makes before a write, however the client sends it: of a DELETE from several tables, of a
+//! write to a shard that the session has chosen by its name, and of one with settings that replicas lack.
 
 use std::collections::BTreeMap;
 
 use vt_interpreter::check_for_shard;
+use vt_sql::ddl::Divergence;
 use vt_sql::{Kind, classify};
+use vt_wire::error_code::{NOT_SUPPORTED_YET, sql_state};
 
 use crate::analysis::prepare::{Source, source};
 use crate::analysis::statements_with_text;
 use crate::backend::Failure;
-use crate::definitions::{Inspector, QualifiedName, deleted_tables, may_delete_from_several};
+use crate::definitions::{Inspector, QualifiedName, changed_tables, may_delete_from_several};
 use crate::error::RouterError;
 use crate::execute::Executor;
 use crate::rights::has;
@@ -20,17 +22,36 @@ fn tables_of(state: &State, database: &str, sql: &[u8]) -> Vec<QualifiedName> {
         return Vec::new();
     }
     let dialect = (&state.common.lex, state.modes());
-    deleted_tables(sql, (database, &state.charset()), dialect)
+    changed_tables(sql, (database, &state.charset()), dialect)
+}
+
+fn is_set(state: &State, variable: &str) -> bool {
+    state.common.settings.contains_key(variable.as_bytes())
+}
+
+/// Whether the session's settings make every write subject to a check.
+pub fn checks_each_write(state: &State) -> bool {
+    let mut settings = Divergence::EXPRESSION_SETTINGS.iter();
+    state.guarded_shard().is_some()
+        || !state.common.settings.is_empty() && settings.any(|it| is_set(state, it.0))
+}
+
+pub(super) fn divergence_error(divergence: &Divergence) -> Failure {
+    let (code, message) = (
+        NOT_SUPPORTED_YET,
+        format!("vitrail: {}", divergence.refusal()),
+    );
+    RouterError::of_server(code, sql_state(code), message).into()
 }
 
 /// A quick test that is true for every write which [`check_writes`] may refuse.
 pub fn may_need_check(state: &State, sql: &[u8]) -> bool {
-    state.guarded_shard().is_some() || may_delete_from_several(sql, &state.common.lex)
+    checks_each_write(state) || may_delete_from_several(sql, &state.common.lex)
 }
 
 /// Whether the router must see each execution of this statement, to check it with the keys of that moment.
 pub fn watches_write(state: &State, sql: &[u8]) -> bool {
-    state.guarded_shard().is_some() || tables_of(state, state.database_name(), sql).len() > 1
+    checks_each_write(state) || tables_of(state, state.database_name(), sql).len() > 1
 }
 
 /// Refuses a query if one of its statements is not fit for the chosen shard, or deletes from tables that a cascade connects,
@@ -38,7 +59,7 @@ pub fn watches_write(state: &State, sql: &[u8]) -> bool {
 pub async fn check_writes(executor: &mut Executor<'_>, sql: &[u8]) -> Result<(), Failure> {
     let state = &*executor.state;
     let are_off = !state.checks_foreign_keys();
-    let (mut deletes, mut in_shard) = (Vec::new(), Vec::new());
+    let (mut deletes, mut in_shard, mut written) = (Vec::new(), Vec::new(), Vec::new());
     for (statement, text) in statements_with_text(sql, &state.common.lex) {
         let prepared = source(&statement, sql, &state.common.lex);
         let (database, text) = match (&statement.kind, &prepared) {
@@ -57,6 +78,11 @@ pub async fn check_writes(executor: &mut Executor<'_>, sql: &[u8]) -> Result<(),
                 .guarded_shard()
                 .map(|it| (it.to_owned(), text.to_vec())),
         );
+        let kind = classify(text, &state.common.lex).kind;
+        if checks_each_write(state) && matches!(kind, Kind::Insert | Kind::Replace | Kind::Update) {
+            let dialect = (&state.common.lex, state.modes());
+            written.extend(changed_tables(text, (database, &state.charset()), dialect));
+        }
         // Without foreign key checks nothing cascades, on replicas either. A SET or a SET_VAR hint can switch them on.
         if !are_off || [sql, text].iter().any(|it| has(it, b"foreign_key_checks")) {
             deletes.push(tables_of(state, database, text));
@@ -65,8 +91,37 @@ pub async fn check_writes(executor: &mut Executor<'_>, sql: &[u8]) -> Result<(),
     for (keyspace, text) in in_shard {
         check_in_shard(executor, &keyspace, &text).await?;
     }
+    for table in written {
+        check_generated(executor, table).await?;
+    }
     for tables in deletes {
         check_tables(executor, tables).await?;
+    }
+    Ok(())
+}
+
+/// Replicas compute generated columns again, with their own settings.
+async fn check_generated(
+    executor: &mut Executor<'_>,
+    (keyspace, table): QualifiedName,
+) -> Result<(), Failure> {
+    if executor
+        .worker
+        .topology
+        .load()
+        .keyspace(&keyspace)
+        .is_none()
+    {
+        return Ok(());
+    }
+    for divergence in Divergence::of_write(&table, |it| is_set(executor.state, it)) {
+        let inspector = Inspector::new(executor.own_account(), &keyspace)?;
+        if inspector.would_diverge(&divergence).await? {
+            let question = executor.here(divergence.session_query().unwrap_or_default());
+            if !executor.result_of(&question).await?.rows.is_empty() {
+                return Err(divergence_error(&divergence));
+            }
+        }
     }
     Ok(())
 }

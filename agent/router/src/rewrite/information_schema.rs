@@ -2,9 +2,11 @@
 //! selected, because a server of another replica set would return no rows. A query that no single server can answer is
 //! refused.
 
+use std::rc::Rc;
+
 use vt_planner::metadata::{Question, Subject};
 use vt_proto::routing::{KeyspaceRoute, RoutingSnapshot, ShardRoute};
-use vt_sql::Traits;
+use vt_sql::{Traits, value::string};
 use vt_wire::values::Value;
 
 use super::{Rewriter, parameters};
@@ -135,9 +137,6 @@ fn choose<'a>(
     let is_torn =
         subject.is_open && is_placed && all.iter().any(|it| it.shard.replica_set != usual.name);
     if !subject.is_portable || !is_together || is_torn || renamed.len() > 1 {
-        if subject.may_be_partial && !subject.is_limited() {
-            return Ok(None);
-        }
         let names = all
             .iter()
             .take(NAMED_MAX)
@@ -145,6 +144,62 @@ fn choose<'a>(
         return Err(RouterError::MetadataApart(Vec::from_iter(names).join(", ")));
     }
     Ok(renamed.first().map(|it| **it).or(all.first().copied()))
+}
+
+/// Makes a query of SCHEMATA list the keyspaces of all replica sets. Those of other sets have NULL for their defaults.
+fn all_schemata(
+    snapshot: &RoutingSnapshot,
+    (database, named): (Option<&Database>, &[String]),
+    subject: &Subject,
+    may_read: impl Fn(&str) -> bool,
+) -> Option<Detour> {
+    let ([before, after], has_alias) = subject.around_schemata.as_ref()?;
+    let (usual, _) = find_replica_set(snapshot, database, named).ok()?;
+    let readable = Vec::from_iter(
+        snapshot
+            .keyspaces
+            .iter()
+            .filter(|it| may_read(it.name.as_str())),
+    );
+    let is_here = |it: &&ShardRoute| it.replica_set == usual.name;
+    let is_whole = readable
+        .iter()
+        .all(|it| it.shards.iter().all(|it| is_here(&it)));
+    if is_whole || !subject.is_portable || matches!(database, Some(Database::Shard { .. })) {
+        return None;
+    }
+    let homes = readable.iter().map(|it| {
+        (
+            it.name.as_str(),
+            it.shards.iter().find(is_here).map_or("", |it| &it.schema),
+        )
+    });
+    let rows = homes.chain([INFORMATION_SCHEMA, "performance_schema"].map(|it| (it, it)));
+    let rows = rows.map(|it| {
+        [it.0, it.1]
+            .map(|it| string("utf8mb3", it.as_bytes()) + " COLLATE utf8mb3_bin")
+            .join(", ")
+    });
+    let table = format!(
+        "(SELECT _utf8mb3'def' AS CATALOG_NAME, k.name AS SCHEMA_NAME, DEFAULT_CHARACTER_SET_NAME, DEFAULT_COLLATION_NAME, SQL_PATH, \
+         DEFAULT_ENCRYPTION FROM (VALUES ROW({})) AS k (name, home) LEFT JOIN information_schema.schemata AS s ON s.schema_name = k.home){}",
+        Vec::from_iter(rows).join("), ROW("),
+        if *has_alias { "" } else { " AS SCHEMATA" }
+    );
+    // Under another spelling, the table's name would no longer qualify its columns.
+    let is_qualified = |it: &Vec<u8>| {
+        it.to_ascii_lowercase()
+            .windows(9)
+            .any(|it| it == b"schemata.")
+    };
+    (!is_qualified(before) && !is_qualified(after)).then(|| Detour {
+        database: Database::System(INFORMATION_SCHEMA.to_owned()),
+        target: Target {
+            replica_set: Rc::new(usual.name.clone()),
+            schema: INFORMATION_SCHEMA.into(),
+        },
+        sql: [before, table.as_bytes(), after].concat(),
+    })
 }
 
 /// Whether a statement needs nothing of its session's connection, and leaves nothing there.
@@ -184,7 +239,13 @@ impl Rewriter<'_> {
         subject.is_portable &= is_plain;
         let (user, snapshot) = (self.state.known_user()?, self.worker.topology.load());
         let may_read = |name: &str| user.rights_within(name).allow(Needs::READ.rights);
-        let chosen = choose(&snapshot, (database, named), &subject, may_read).transpose()?;
+        let chosen = choose(&snapshot, (database, named), &subject, may_read);
+        if (subject.is_open || chosen.is_err())
+            && let Some(detour) = all_schemata(&snapshot, (database, named), &subject, may_read)
+        {
+            return Some(Ok(detour));
+        }
+        let chosen = chosen.transpose()?;
         let role = self.state.role();
         Some(chosen.map(|it| Detour {
             database: match (it.is_shard, it.keyspace.name.to_string()) {

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use vt_planner::sharding::with_names_of_parameters;
 use vt_sql::{Lexer, Span, TokenKind};
 use vt_wire::Malformed;
 use vt_wire::command::Command;
@@ -33,7 +34,8 @@ pub fn bind(state: &State, payload: &[u8], id: u32, sql: &[u8]) -> Result<Bound,
         }
     }
     let length = sql.len();
-    let (sql, values) = with_values(state, sql, &values);
+    let named = with_names_of_parameters(sql, &state.common.lex, state.modes());
+    let (sql, values) = with_values(state, named.as_deref().unwrap_or(sql), &values);
     Ok(Bound {
         sql,
         // A space precedes each value.

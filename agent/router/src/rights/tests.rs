@@ -77,7 +77,7 @@ fn each_kind_of_statement_needs_the_expected_rights() {
             sql.as_bytes(),
         );
         assert_eq!(needs.rights.to_string(), needed, "{sql}");
-        assert!(!needs.everywhere, "{sql}");
+        assert_eq!(needs.everywhere, sql.contains("p() PREPARE"), "{sql}");
     }
 }
 

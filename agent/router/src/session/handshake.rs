@@ -282,7 +282,15 @@ impl Login<'_> {
         let hashes = known.as_deref().map_or(NOBODY, double_hashes);
         let proof = self.prove(&claim, &hashes, sequence).await?;
         let mut sequence = proof.sequence;
-        let Some(user) = known.filter(|_| proof.is_right) else {
+        let known = known.filter(|_| proof.is_right);
+        let delay = self
+            .shared
+            .failed_logins
+            .note((&claim.user, peer.ip()), known.is_some());
+        if !delay.is_zero() {
+            tokio::time::sleep(delay).await;
+        }
+        let Some(user) = known else {
             let error = RouterError::AccessDenied {
                 user: String::from_utf8_lossy(&claim.user).into_owned(),
                 host: peer.ip().to_string(),

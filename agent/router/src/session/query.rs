@@ -26,9 +26,10 @@ use crate::error::RouterError;
 use crate::execute::{ConsistentSnapshot, fetch_counts, has_limits};
 use crate::local::alter::watches_one_of;
 use crate::local::diagnostics::show_diagnostics;
+use crate::local::keyspace_defaults;
 use crate::local::named_statements::{NamedAction, NamedStatements};
 use crate::local::vitess::answer_command;
-use crate::local::writes::{check_writes, may_need_check};
+use crate::local::writes::{check_writes, checks_each_write, may_need_check};
 use crate::local::xa::XaStatement;
 use crate::local::{LocalReply, LocalStatement, engine, keyspaces};
 use crate::net::socket::give_back;
@@ -206,7 +207,11 @@ impl Session {
     async fn query_refused(&mut self, incoming: &mut Incoming, error: RouterError) -> Handled {
         let (sql, options) = (incoming.text(), &self.state.common.lex);
         if keyspaces::is_of_database(&error) {
-            let reply = keyspaces::answer(&mut self.executor(), sql, error).await?;
+            let executor = &mut self.executor();
+            let reply = match Box::pin(keyspace_defaults::answer(executor, sql)).await? {
+                Some(reply) => reply,
+                None => keyspaces::answer(executor, sql, error).await?,
+            };
             return self.reply(reply, incoming.reply_sequence).await;
         }
         let rewritten = match error {
@@ -453,6 +458,6 @@ fn is_named_statement(kind: &Kind) -> bool {
 fn may_need_write_check(analysis: &Analysis, sql: &[u8], state: &State) -> bool {
     // A query with an upload is not split, even if one of its statements must be checked.
     analysis.uploads && analysis.first.rest.is_some()
-        || !analysis.is_read_only && state.guarded_shard().is_some()
+        || !analysis.is_read_only && checks_each_write(state)
         || analysis.first.kind == Kind::Delete && may_need_check(state, sql)
 }

@@ -4,6 +4,7 @@
 //! reads its last transaction again, and skips as many events as it had read of it.
 
 mod column_switch;
+mod direct_change;
 mod granted;
 mod look_back;
 mod read_order;
@@ -100,6 +101,8 @@ impl Merge<'_> {
                 .ok_or_else(|| RouterError::UnknownDatabase(name.to_owned()))?;
             let before = self.snapshot.as_ref().and_then(|it| it.keyspace(name));
             self.rewriter.reference_tables.follow(before, keyspace);
+            let schemas = keyspace.shards.iter().map(|it| it.schema.as_str());
+            self.rewriter.direct_changes.follow(schemas);
             self.read_order.follow(keyspace);
             self.is_switching = keyspace.is_handing_over();
             self.snapshot = Some(snapshot);

@@ -208,6 +208,7 @@ pub(super) mod tests {
                 handovers,
                 last_switch: None,
                 online_ddl: false,
+                is_changing_columns: false,
                 transaction_mode: None,
             };
             let check = |schema| check_old_copy(&keyspace, &"a".parse().unwrap(), schema, &at);

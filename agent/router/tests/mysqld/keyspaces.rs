@@ -42,6 +42,7 @@ fn with_stock(mut snapshot: RoutingSnapshot, replica_set: &str) -> RoutingSnapsh
         routing_rules: None,
         last_switch: None,
         online_ddl: false,
+        is_changing_columns: false,
         transaction_mode: None,
         handovers: Vec::new(),
         layouts: Vec::new(),

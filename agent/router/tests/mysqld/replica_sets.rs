@@ -43,6 +43,7 @@ async fn dumps_named_locks_and_information_schema_work_with_keyspaces_on_several
         routing_rules: None,
         last_switch: None,
         online_ddl: false,
+        is_changing_columns: false,
         transaction_mode: None,
         handovers: Vec::new(),
         layouts: Vec::new(),
@@ -65,17 +66,16 @@ async fn information_schema_answers_without_a_database(router: &TestRouter) {
     for (sql, expected) in [
         (
             "SELECT schema_name FROM information_schema.schemata".to_owned(),
-            "shop",
-        ),
-        (
-            format!("{tables} table_schema = CONCAT('sh', 'op')"),
-            "shop",
+            "stock",
         ),
         (format!("{tables} UPPER(table_schema) = 'STOCK'"), "stock"),
     ] {
         let found: Vec<String> = session.query(sql.as_str()).await.unwrap();
         assert!(found.iter().any(|it| it == expected), "{sql}: {found:?}");
     }
+    let unread = format!("{tables} table_schema = CONCAT('st', 'ock')");
+    let error = session.query_drop(unread).await.unwrap_err();
+    assert!(error.to_string().contains("9010"), "{error}");
 }
 
 /// Only the second server has `stock` and the shard `spread$c0_`.

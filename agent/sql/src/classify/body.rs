@@ -135,16 +135,9 @@ impl<'a> Scanner<'a> {
         }
         self.finish_name(0);
         if self.head.is_program {
-            // A stored program's body does not run now, so drop its traits, except `OTHER_ENGINE`, which is always
-            // refused.
-            let of_body = self.traits;
-            self.traits = self.head.traits;
-            if of_body.contains(Traits::OTHER_ENGINE) {
-                self.traits |= Traits::OTHER_ENGINE;
-            }
-            if self.blocks.has_prepared() {
-                self.traits |= Traits::PREPARES_INSIDE;
-            }
+            let text = self.cursor.text_of(Span::new(start, end));
+            let program = Cursor::new(text, 0, self.cursor.options());
+            self.traits = self.head.traits | self.blocks.traits(self.traits, program);
         }
         self.traits |= self.cursor.passed;
         Statement {

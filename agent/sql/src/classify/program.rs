@@ -1,8 +1,9 @@
 //! Finds the end of a stored program's body by tracking the nesting of BEGIN, IF, CASE and loops.
 
-use crate::cursor::Item;
+use crate::cursor::{Cursor, Item};
 use crate::keyword::Keyword;
 use crate::token::TokenKind;
+use crate::traits::Traits;
 
 /// Tracks the nesting of blocks in a CREATE PROCEDURE, FUNCTION, TRIGGER or EVENT, token by token.
 #[derive(Debug, Default)]
@@ -18,6 +19,42 @@ pub(super) struct Blocks {
     after_repeat: bool,
     prepare: Prepare,
     defines: Defines,
+    after_xa: bool,
+    /// Whether the body has XA COMMIT or XA ROLLBACK.
+    has_xa: bool,
+}
+
+/// Whether a program is a trigger that takes a named lock and releases none.
+fn is_trigger_that_keeps_lock(program: Cursor<'_>) -> bool {
+    let words = Vec::from_iter(
+        program
+            .clone()
+            .map(|it| program.text(it).to_ascii_uppercase()),
+    );
+    let has = |word: &str| words.iter().any(|it| it == word.as_bytes());
+    let kinds = ["TRIGGER", "PROCEDURE", "FUNCTION", "EVENT"].map(str::as_bytes);
+    let kind = words.iter().find(|it| kinds.contains(&&it[..]));
+    kind.is_some_and(|it| it == kinds[0])
+        && has("GET_LOCK")
+        && !has("RELEASE_LOCK")
+        && !has("RELEASE_ALL_LOCKS")
+}
+
+impl Blocks {
+    /// The traits of a program's body for which its definition is refused, or needs more rights. The body does not run now.
+    pub fn traits(&self, of_body: Traits, program: Cursor<'_>) -> Traits {
+        let keeps_lock =
+            of_body.contains(Traits::ADVISORY_LOCK) && is_trigger_that_keeps_lock(program);
+        let all = [
+            (of_body.contains(Traits::OTHER_ENGINE), Traits::OTHER_ENGINE),
+            (self.has_xa, Traits::XA_INSIDE),
+            (keeps_lock, Traits::KEEPS_LOCK_INSIDE),
+            (self.has_prepared(), Traits::PREPARES_INSIDE),
+        ];
+        all.into_iter()
+            .filter(|it| it.0)
+            .fold(Traits::NONE, |sum, it| sum | it.1)
+    }
 }
 
 /// What kind of object the current statement of the body creates or alters.
@@ -79,6 +116,8 @@ impl Blocks {
         self.look_for_prepare(item);
         self.look_for_definition(item);
         use Keyword as K;
+        self.has_xa |= self.after_xa && matches!(item.keyword, K::Commit | K::Rollback);
+        self.after_xa = item.keyword == K::Xa;
         if self.after_repeat && item.symbol == b'(' {
             self.depth = self.depth.saturating_sub(1);
         }

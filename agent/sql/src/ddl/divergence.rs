@@ -7,6 +7,7 @@ use super::file_names::{interim_name, may_overrun_key_name};
 use super::settings::AlterSettings;
 use super::statement::{DdlStatement, ObjectKind, Operation};
 use super::words::{ObjectName, Words};
+use super::zoned::{ONE_TIME_ZONE, names_in_stored_expressions};
 use crate::LexOptions;
 use crate::cursor::Cursor;
 use crate::splice::quoted_name;
@@ -37,6 +38,8 @@ pub struct Divergence {
     is_rename: bool,
     /// The statement may build a FULLTEXT index. The table then need not have rows.
     fulltext: Option<Fulltext>,
+    /// The rows that are written later will differ, so the table need not have any yet.
+    is_of_new_rows: bool,
     reason: String,
 }
 
@@ -135,7 +138,52 @@ impl Divergence {
         let statement = DdlStatement::of_tokens(sql, items);
         found.extend(Self::of_table_names(&statement));
         found.extend(Self::of_stopwords(&statement));
+        found.extend(Self::of_time_zone(&statement));
         found
+    }
+
+    /// The ways in which a write to this table could differ, in a session that has set these variables.
+    pub fn of_write(table: &str, is_set: impl Fn(&str) -> bool) -> Vec<Self> {
+        let settings = Self::EXPRESSION_SETTINGS
+            .into_iter()
+            .filter(|it| is_set(it.0));
+        Vec::from_iter(settings.map(|(name, text)| Self {
+            table: table.to_owned(),
+            session: Some(format!("@@{name} <> @@GLOBAL.{name}")),
+            definition: Some(format!("SUM(LOCATE('{text}', generation_expression)) > 0")),
+            is_of_new_rows: true,
+            reason: format!("{name} {SETTING_ADVICE}"),
+            ..Self::default()
+        }))
+    }
+
+    fn of_time_zone(statement: &DdlStatement<'_>) -> Option<Self> {
+        let table = match (statement.operation, statement.object) {
+            (Operation::Create, ObjectKind::Index) => statement.on.as_ref(),
+            (_, ObjectKind::Table) if !statement.is_temporary => statement.names.first(),
+            _ => None,
+        };
+        let ((schema, table), mut names) = (table?.texts(), names_in_stored_expressions(statement));
+        let mut is_certain = false;
+        for column in statement.actions().flat_map(Action::columns) {
+            let is_read = names.remove(&column.name.lowercase());
+            is_certain |= is_read && column.type_name.eq_ignore_ascii_case("TIMESTAMP");
+        }
+        let is_new =
+            (statement.operation, statement.object) == (Operation::Create, ObjectKind::Table);
+        let names =
+            Vec::from_iter(names.iter().map(|it| string("utf8mb4", it.as_bytes()))).join(", ");
+        (is_certain || !is_new && !names.is_empty()).then(|| Self {
+            schema,
+            table,
+            definition: (!is_certain).then(|| format!("SUM(data_type = 'timestamp' AND column_name IN ({names})) > 0")),
+            is_of_new_rows: true,
+            reason: format!(
+                "they read a TIMESTAMP in the time zone of any other session. Write CAST(column AT TIME ZONE '+00:00' AS DATETIME) \
+                 for it, or add COMMENT '{ONE_TIME_ZONE}' if no session of this replica set ever sets another zone"
+            ),
+            ..Self::default()
+        })
     }
 
     fn of_stopwords(statement: &DdlStatement<'_>) -> Option<Self> {
@@ -308,8 +356,9 @@ impl Divergence {
         self.session.is_some() && self.definition.is_some() || self.fulltext.is_some()
     }
 
-    pub fn breaks_foreign_key(&self) -> bool {
-        self.referenced.is_some()
+    /// Whether it also applies if a workflow makes the change on a copy.
+    pub fn applies_online(&self) -> bool {
+        self.referenced.is_some() || self.is_of_new_rows
     }
 
     /// The query for the session condition. It must run in the session that sends the statement.
@@ -331,6 +380,7 @@ impl Divergence {
             format!("SELECT COUNT(*) FROM information_schema.columns WHERE table_schema = {schema_text} AND table_name = {table_text} HAVING {condition} LIMIT 1")
         });
         let last = match &self.referenced {
+            _ if self.is_of_new_rows => return definition.collect(),
             _ if self.fulltext.is_some() => format!(
                 "SELECT 1 FROM information_schema.statistics WHERE table_schema = {schema_text} \
                  AND table_name = {table_text} AND index_type = 'FULLTEXT' LIMIT 1"
@@ -364,6 +414,12 @@ impl Divergence {
                 "this session has its own stopwords, so searches in table {} would find other rows after a failover. {}",
                 self.table,
                 Self::STOPWORD_ADVICE
+            );
+        }
+        if self.is_of_new_rows {
+            return format!(
+                "the replicas would compute other values for table {} than the primary, because {}",
+                self.table, self.reason
             );
         }
         if self.is_rename {
@@ -430,6 +486,43 @@ mod tests {
                 .find(|it| !it.is_remote())
                 .map(|it| it.refusal().contains(advice.unwrap_or_default()));
             assert_eq!(said, advice.map(|_| true), "{clauses}");
+        }
+    }
+
+    #[test]
+    fn a_stored_value_may_not_depend_on_the_local_time_of_a_timestamp() {
+        for (items, is_refused) in [
+            ("day DATE AS (DATE(at)) STORED", true),
+            (
+                "day DATE GENERATED ALWAYS AS (`At`) VIRTUAL, KEY (id, day)",
+                true,
+            ),
+            ("UNIQUE KEY daily (id, (DATE(at)))", true),
+            ("day DATE AS (DATE(at)), KEY (at)", false),
+            ("day DATE AS (DATE(due)) STORED", false),
+            ("live INT AS (IF(at IS NULL, 1, NULL)) STORED UNIQUE", false),
+            ("gone INT AS (NOT ISNULL(at)) STORED", false),
+            (
+                "day DATE AS (CAST(at AT TIME ZONE '+00:00' AS DATETIME)) STORED",
+                false,
+            ),
+            (
+                "day DATE AS (DATE(at)) STORED COMMENT 'vitrail_one_time_zone'",
+                false,
+            ),
+        ] {
+            let sql = format!("CREATE TABLE t (id INT, at TIMESTAMP, due DATETIME, {items})");
+            let found = Divergence::find(&sql, &LexOptions::default());
+            let queries = Vec::from_iter(found.iter().map(|it| it.table_queries("s").len()));
+            assert_eq!(queries, Vec::from_iter(is_refused.then_some(0)), "{items}");
+        }
+        for sql in [
+            "ALTER TABLE t ADD h INT AS (HOUR(at)) STORED",
+            "CREATE INDEX i ON t ((HOUR(at)))",
+        ] {
+            let found = Divergence::find(sql, &LexOptions::default());
+            let queries = String::from_iter(found.iter().flat_map(|it| it.table_queries("s")));
+            assert!(queries.contains("data_type = 'timestamp'"), "{sql}");
         }
     }
 

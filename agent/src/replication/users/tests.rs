@@ -40,6 +40,7 @@ fn snapshot(users: &[(&str, &[(&str, &str)])], vschema: Option<&str>) -> Routing
             routing_rules: None,
             last_switch: None,
             online_ddl: false,
+            is_changing_columns: false,
             transaction_mode: None,
             handovers: Vec::new(),
             layouts: Vec::new(),

@@ -73,7 +73,8 @@ impl Column {
             Column::Hash => match (value.bits(), value) {
                 (Some(bits), _) => des::block(bits).to_be_bytes().into(),
                 (None, Value::Bytes(text)) => return hash_of_text(text),
-                (None, _) => return None,
+                // Vitess has no place for NULL. The other functions take it for ''.
+                (None, _) => return hash_of_text(b""),
             },
             Column::XxHash => xxhash(value.text(text)).into(),
             Column::Binary => value.text(text).into(),

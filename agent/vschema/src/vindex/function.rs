@@ -166,6 +166,11 @@ impl Function {
         self.0 == Kind::Column(Column::Hash) || self.reads(column) == Reads::LooseText
     }
 
+    /// Whether texts that differ only in case are equal in the column's collation, but get different ids.
+    pub fn is_stricter_than(&self, column: usize, collation: &str) -> bool {
+        self.reads(column) == Reads::Bytes && collation.ends_with("_ci")
+    }
+
     /// Whether it is one of Vitess' `unicode_loose_*`, which tell some letters apart that a common collation equates.
     pub fn is_unicode_loose(&self, column: usize) -> bool {
         let own = match &self.0 {

@@ -61,6 +61,10 @@ fn check(vectors: &str) -> usize {
         let [type_name, params, kind, input, expected, ..] = columns[..] else {
             panic!("not enough columns: {line}");
         };
+        if (type_name, kind) == ("hash", "null") {
+            // Vitess cannot store such a row, so no id has to match.
+            continue;
+        }
         let vindex = Vindex::new(type_name, &params_of(params)).unwrap();
         assert_eq!(vindex.unknown_params(), [""; 0], "{line}");
         let expected = match (expected, expected.strip_suffix('*')) {

@@ -3,12 +3,9 @@
 use std::collections::BTreeMap;
 
 use vt_planner::ddl::TableFacts;
-use vt_planner::sharding::ColumnKind;
 use vt_proto::keyrange::KeyRange;
 use vt_sql::{IgnoreCase, ddl::NameCase};
-use vt_vschema::{
-    CompiledKeyspace, CompiledTable, Keyspace, TableKind, TableVindex, vindex::Reads,
-};
+use vt_vschema::{CompiledKeyspace, CompiledTable, Keyspace, TableKind, TableVindex};
 
 use super::flow::{Lookup, Sharding};
 use super::key::Key;
@@ -131,12 +128,9 @@ impl Layout {
                     column.definition
                 ));
             }
-            let is_text = matches!(column.kind, ColumnKind::Text | ColumnKind::FixedText);
-            let ignores_case = is_text && column.collation.ends_with("_ci");
-            if self.is_new && self.is_whole() && ignores_case && function.reads(at) == Reads::Bytes
-            {
+            if self.is_new && self.is_whole() && function.is_stricter_than(at, &column.collation) {
                 return Err(format!(
-                    "{subject} ignores case, but vindex {name} does not, so queries would miss rows; use text_xxhash"
+                    "{subject} ignores case, but vindex {name} does not, so every query would go to all shards; use text_xxhash"
                 ));
             }
         }

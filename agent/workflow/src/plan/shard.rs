@@ -276,7 +276,7 @@ mod tests {
         let sharding = forward.sharding.unwrap();
         let shards = ["1", "4"].map(|id| sharding.place(&[Some(id)]).map(|it| it.1));
         assert_eq!(shards, [Some(0), Some(1)]);
-        assert_eq!(sharding.place(&[None::<&str>]), None);
+        assert_eq!(sharding.place(&[None::<&str>]).map(|it| it.1), Some(1));
     }
 
     #[test]

@@ -252,6 +252,21 @@ pub fn change(
     Ok(command(request_id, workflow::changes(state, next), event))
 }
 
+/// Stops a workflow with an error that the leader has found itself.
+pub fn stop(
+    state: &State,
+    name: &str,
+    error: &str,
+    request_id: &str,
+    now: Now,
+) -> Result<Command, Refusal> {
+    let mut next = known(state, name)?.clone();
+    (next.error, next.switch_wanted) = (Some(error.to_owned()), false);
+    (next.order, next.changed_ms) = (next.order + 1, now.unix_ms);
+    let event = workflow::event(&next, now, EventKind::WorkflowChanged, "has stopped");
+    Ok(command(request_id, workflow::changes(state, next), event))
+}
+
 /// After a failed verification, only a forced request may drop or overwrite the old rows.
 fn waive_verification(workflow: &mut Workflow, request: &Request) -> Result<(), String> {
     let actions = [

@@ -4,6 +4,7 @@
 //! snapshot.
 
 mod arrivals;
+mod keyspace;
 mod sequences;
 mod urgency;
 
@@ -18,19 +19,19 @@ use vt_proto::{
     query_rule::QueryRule,
     report::MysqldState,
     routing::{
-        KeyspaceRoute, ReplicaRoute, ReplicaSetRoute, RoutingDelta, RoutingSnapshot, RoutingUpdate,
-        RoutingVersion, ServingState, ShardRoute,
+        ReplicaRoute, ReplicaSetRoute, RoutingDelta, RoutingSnapshot, RoutingUpdate,
+        RoutingVersion, ServingState,
     },
     topology::{CellPolicy, Phase, ReplicaSet, Tablet},
     wire::{AtomicCommits, BusyTablet, ServerLoad},
 };
 
+use self::keyspace::keyspace;
 use self::urgency::{Urgency, urgency};
 use crate::{
     event::Now,
     health::Health,
-    log::{records::RecordKey, set_members::SetMembers, state::State, vschema},
-    workflow,
+    log::{records::RecordKey, set_members::SetMembers, state::State},
 };
 
 /// The minimum time between two snapshots whose differences are not urgent for routers.
@@ -102,34 +103,6 @@ fn find_lists(state: &State, last: &RoutingSnapshot, delta: &mut RoutingDelta) {
     delta.revoked = Some(revoked(state)).filter(|it| *it != last.revoked);
     delta.query_rules = Some(query_rules(state)).filter(|it| *it != last.query_rules);
     delta.cell_policies = Some(cell_policies(state)).filter(|it| *it != last.cell_policies);
-}
-
-fn keyspace(state: &State, name: &KeyspaceName) -> KeyspaceRoute {
-    KeyspaceRoute {
-        name: name.clone(),
-        shards: state
-            .shards_in(name)
-            .map(|shard| ShardRoute {
-                range: shard.value.range.clone(),
-                schema: shard.value.schema_name(),
-                replica_set: shard.value.replica_set.clone(),
-            })
-            .collect(),
-        vschema: vschema::document(state, name).map(|it| sequences::qualified(state, it)),
-        routing_rules: workflow::routing_rules(state, name),
-        workflows: workflow::routes(state, name),
-        handovers: workflow::newest_handovers(state, name),
-        layouts: workflow::newest_layouts(state, name),
-        last_switch: workflow::last_switch(state, name),
-        online_ddl: state
-            .keyspaces
-            .get(name)
-            .is_some_and(|it| it.value.online_ddl),
-        transaction_mode: state
-            .keyspaces
-            .get(name)
-            .and_then(|it| it.value.transaction_mode),
-    }
 }
 
 /// A replica set's route. `before` is the previous leader's, used for tablets that have not reported to this one yet.
@@ -350,6 +323,12 @@ impl Publisher {
     pub fn set_changed(&mut self, set: &ReplicaSetName) {
         if self.is_started() && !self.sets.contains(set) {
             self.sets.insert(set.clone());
+        }
+    }
+
+    pub fn keyspace_changed(&mut self, keyspace: &KeyspaceName) {
+        if self.is_started() {
+            self.keyspaces.insert(keyspace.clone());
         }
     }
 

@@ -130,6 +130,10 @@ impl Backups {
         &self,
         request: wire::StartRestoreRequest,
     ) -> Result<Written, Status> {
+        let accepts_parts = request
+            .target
+            .as_ref()
+            .is_some_and(|it| it.accept_partial_keyspaces);
         let (wish, mut planned) = (valid(wish(request.target))?, Planned::default());
         for plan in request.plans {
             planned.points.insert(
@@ -155,9 +159,18 @@ impl Backups {
                 planned.vschema = parts.await?;
             }
             What::ReplicaSet(set) => {
-                let ledger = self
-                    .read(move |leader| Ok(Ledger::of(&leader.context(&set)?)))
-                    .await?;
+                let read = self.read(move |leader| {
+                    Ok((
+                        Ledger::of(&leader.context(&set)?),
+                        split_by_restore(leader.state, &set),
+                    ))
+                });
+                let (ledger, split) = read.await?;
+                if let Some(reason) = split.first().filter(|_| !accepts_parts) {
+                    return Err(Status::failed_precondition(format!(
+                        "{reason}; add --accept-partial-keyspaces to each of these restores"
+                    )));
+                }
                 planned.newest_epoch = apart(PLAN_LIMIT, Box::pin(ledger.newest_epoch()))
                     .await
                     .map_err(of_store)?;

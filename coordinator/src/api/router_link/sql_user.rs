@@ -208,7 +208,9 @@ impl SqlUserRequests {
             let asked = (home.as_ref(), user.as_str());
             intent::keyspace_by_sql(core.state(), &name(&change.keyspace)?, asked, id, now)
         };
-        write(&self.service.node, String::new(), CONFLICTS_MAX, make)
+        let service = &self.service;
+        crate::api::leftover_tables::check(&service.node, &service.routers, make.clone()).await?;
+        write(&service.node, String::new(), CONFLICTS_MAX, make)
             .await
             .map(drop)
     }

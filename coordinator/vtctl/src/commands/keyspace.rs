@@ -59,6 +59,12 @@ Examples:
         /// The number of shards
         #[arg(long, value_name = "N", default_value_t = 16, requires = "sharded")]
         shards: u32,
+        /// The default collation of its tables, such as utf8mb4_bin; it also sets the character set
+        #[arg(long, value_name = "NAME", conflicts_with = "no_wait")]
+        collation: Option<String>,
+        /// Keep the tables that a deleted keyspace of this name has left on the servers
+        #[arg(long)]
+        take_over_tables: bool,
         /// Return once the keyspace is recorded, without waiting until it is served
         #[arg(long)]
         no_wait: bool,
@@ -111,10 +117,17 @@ pub async fn run(command: Command, global: &Global) -> anyhow::Result<()> {
             replica_set,
             sharded,
             shards,
+            collation,
+            take_over_tables,
             no_wait,
         } => {
-            let request = request(keyspace.name()?, replica_set, sharded.then_some(shards))?;
+            let name = keyspace.name()?;
+            let mut request = request(name.clone(), replica_set, sharded.then_some(shards))?;
+            request.takes_over_tables = take_over_tables;
             let (written, text) = create(&mut client, global, request, no_wait).await?;
+            if let Some(collation) = collation {
+                super::schema::set_collation(&mut client, &name, &collation).await?;
+            }
             output::print(global.output, &written, |_| text)
         }
         Command::Shard(arguments) => shard::run(arguments, &mut client, global).await,
@@ -353,7 +366,9 @@ fn schema_missing(set: &ReplicaSet, keyspace: &str) -> Option<String> {
             primary.alias
         ));
     }
+    let is_busy = report.is_some_and(|it| it.lacks_schemas);
     primary
         .trouble()
+        .or_else(|| is_busy.then(|| "it is creating the schemas".to_owned()))
         .map(|why| format!("{}: {why}", primary.alias))
 }

@@ -69,6 +69,9 @@ pub enum Command {
         /// Delete the tablets that do not answer; power off their hosts first
         #[arg(long)]
         accept_loss: bool,
+        /// Restore it although a keyspace also uses other replica sets; restore those to the same time next
+        #[arg(long)]
+        accept_partial_keyspaces: bool,
         #[command(flatten)]
         how: How,
     },
@@ -163,10 +166,18 @@ struct RestoreSummary {
 }
 
 pub async fn run(command: Command, global: &Global) -> anyhow::Result<()> {
+    let accept_partial_keyspaces = matches!(
+        command,
+        Command::ReplicaSet {
+            accept_partial_keyspaces: true,
+            ..
+        }
+    );
     let target = |what, replace, accept_loss| RestoreTarget {
         what: Some(what),
         replace,
         accept_loss,
+        accept_partial_keyspaces,
     };
     let beside = |(keyspace, tables), side: Side| {
         (
@@ -204,6 +215,7 @@ pub async fn run(command: Command, global: &Global) -> anyhow::Result<()> {
             replace,
             accept_loss,
             how,
+            ..
         } => (
             target(What::ReplicaSet(replica_set), replace, accept_loss),
             how,

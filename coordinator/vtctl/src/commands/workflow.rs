@@ -325,7 +325,10 @@ pub async fn verified(
     global: &Global,
     name: &str,
 ) -> Result<Workflow, Failure> {
-    wait(client, name, global.timeout, |it| !it.is_unverified()).await
+    // A switch that the check of unique keys has taken back stops the workflow.
+    let has_passed =
+        |it: &Workflow| !it.is_unverified() && (it.record.switched || it.record.error.is_none());
+    wait(client, name, global.timeout, has_passed).await
 }
 
 async fn finish(
@@ -342,7 +345,7 @@ async fn finish(
     if !is_repeated || force && !before.is_finished() {
         // Wait here for the verification. The primaries would wait too, but by then switching back is impossible.
         if !force {
-            verified(client, global, &id).await?;
+            wait(client, &id, global.timeout, |it| !it.is_unverified()).await?;
         }
         if !force
             && before.record.moved.is_some()
@@ -374,7 +377,7 @@ async fn finish(
         if has_ended(&now) {
             break now;
         }
-        verified(client, global, &id).await?;
+        wait(client, &id, global.timeout, |it| !it.is_unverified()).await?;
     };
     if after.is_finished() {
         Ok(after)

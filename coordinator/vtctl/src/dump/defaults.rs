@@ -1,5 +1,5 @@
-//! Gives each table that names no character set or collation the defaults of its database. The keyspace's own defaults
-//! are never changed.
+//! Gives each table that names no character set or collation the defaults of its database. A keyspace that already has
+//! tables keeps its own defaults.
 
 use std::collections::BTreeMap;
 

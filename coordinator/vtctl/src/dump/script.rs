@@ -192,11 +192,6 @@ impl Script<'_> {
                 other_collation(&last, nearest),
             ));
             collation = Some(nearest.to_owned());
-        } else if !["utf8mb4", "utf8mb4_0900_ai_ci"].contains(&last.to_lowercase().as_str()) {
-            let text = format!(
-                "tables created after the import, and parameters of routines, get the keyspace's default collation, not {last}: to change it, run ALTER DATABASE with `vtctl schema apply`"
-            );
-            items.push(Item::Remark(Severity::Different, text));
         }
         let mut options = String::new();
         options.extend(charset.map(|it| format!(" CHARACTER SET {}", quoted(&it))));

@@ -31,6 +31,8 @@ pub struct Survey {
     pub filled_by_router: BTreeSet<String>,
     pub remarks: BTreeSet<Remark>,
     pub order: Order,
+    /// The character set and collation of the dump's database, as options of ALTER DATABASE. It may have none.
+    pub defaults: String,
     databases: BTreeSet<String>,
     digest: blake3::Hasher,
 }
@@ -52,7 +54,7 @@ impl Survey {
                 }
                 match item {
                     Item::Database(name) => drop(survey.databases.insert(name)),
-                    Item::Defaults(..) => {}
+                    Item::Defaults(_, options) => survey.defaults = options,
                     Item::DropDatabase(name) => {
                         let is_filled = !survey.definitions.is_empty() || !survey.contents.is_empty();
                         if is_filled && survey.databases.contains(&name) && dump.takes(Some(&name)) {

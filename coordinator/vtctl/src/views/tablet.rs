@@ -55,6 +55,8 @@ pub struct Report {
     pub fenced_epoch: Option<u64>,
     pub demoted_generation: Option<u64>,
     pub amnesiac: bool,
+    #[serde(skip)]
+    pub lacks_schemas: bool,
     pub blocked: Option<String>,
     pub disk_free_bytes: Option<u64>,
     /// The result of the agent's test writes. Only set for a primary that accepts writes.
@@ -187,6 +189,7 @@ impl From<wire::Report> for Report {
             fenced_epoch: report.fenced,
             demoted_generation: report.demoted,
             amnesiac: report.amnesiac,
+            lacks_schemas: report.lacks_schemas,
             blocked: report.blocked.and_then(unless_empty),
             disk_free_bytes: report.disk_free_bytes,
             write_probe: report.write_probe.map(Into::into),

@@ -82,6 +82,7 @@ fn full_report() -> Report {
         serving: Some(Epoch(9)),
         amnesiac: true,
         awaits_copy: true,
+        lacks_schemas: true,
         schema_results: vec![
             SchemaResult { id: 1, error: None },
             SchemaResult {

@@ -171,8 +171,9 @@ impl Writer<'_> {
         let fields = self.fields_of(table, "");
         let others = &table.columns[table.primary_count..];
         let changed = self.dice.pick(others).clone();
-        let value = match self.dice.below(4) {
-            0 => self.value(&fields, changed.kind.class(), 1),
+        let value = match self.dice.below(12) {
+            0..3 => self.value(&fields, changed.kind.class(), 1),
+            3 => format!("DEFAULT({})", self.dice.pick(others).name),
             _ => self.dice.word(changed.kind.values()).to_owned(),
         };
         let filter = self.filter(&fields) + &self.first_rows(table);

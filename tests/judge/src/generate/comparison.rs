@@ -256,7 +256,11 @@ impl SeedComparison {
         self.is_harmless = false;
         let expected = run_with(&mut self.whole, sql.as_bytes(), values).await?;
         self.is_harmless = true;
-        Ok((expected, self.side.run(sql, values).await?))
+        let mut found = self.side.run(sql, values).await?;
+        if matches!(self.side, Side::OneServer(_)) {
+            found.pad_like(&expected);
+        }
+        Ok((expected, found))
     }
 
     /// Runs a statement sharded and unsharded, and counts it in the report. Returns both results, or `None` if refused.

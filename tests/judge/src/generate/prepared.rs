@@ -4,7 +4,7 @@ use mysql_async::Value;
 
 use super::dice::Dice;
 use super::tables::Table;
-use super::values::Kind;
+use super::values::{Class, Kind};
 
 /// A statement with its parameters.
 pub struct Bound {
@@ -34,7 +34,19 @@ pub fn bound(table: &Table, rows: &[Vec<Value>], dice: &mut Dice) -> Bound {
         (Value::Bytes(bytes), Kind::Bit) => Value::UInt(bytes.last().copied().unwrap_or(0).into()),
         (value, _) => value.clone(),
     };
-    let (sql, values) = match dice.below(if kind.is_comparable() { 5 } else { 3 }) {
+    let (sql, values) = match dice.below(if kind.is_comparable() { 6 } else { 3 }) {
+        // Many drivers bind a decimal as a string.
+        5 if kind.class() == Class::Number => (
+            format!(
+                "SELECT CAST(`{column}` + ? AS DECIMAL(60, 20)), `{column}` > ? FROM {name} ORDER BY {}",
+                order(table)
+            ),
+            vec![
+                dice.word(&["1", "0.1", "1.000000000000000001", "9007199254740993"])
+                    .into();
+                2
+            ],
+        ),
         0 => (
             format!("UPDATE {name} SET `{column}` = ? WHERE {key} = ?"),
             vec![one[place].clone(), other[0].clone()],

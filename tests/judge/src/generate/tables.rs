@@ -116,7 +116,8 @@ pub fn lookups() -> impl Iterator<Item = (String, String)> {
     })
 }
 
-const OTHERS: [(&str, Kind); 29] = [
+const OTHERS: [(&str, Kind); 30] = [
+    ("zip", Kind::Zerofill),
     ("is_new", Kind::Boolean),
     ("seen_at", Kind::Timestamp),
     ("note", Kind::Long),
@@ -216,7 +217,13 @@ impl Table {
             .iter()
             .map(|it| {
                 let null = if it.is_nullable { "NULL" } else { "NOT NULL" };
-                format!("`{}` {} {null}", it.name, it.kind.definition())
+                let default = match it.kind {
+                    Kind::Decimal | Kind::Date | Kind::Padded | Kind::Enum => {
+                        format!(" DEFAULT {}", it.kind.values()[1])
+                    }
+                    _ => String::new(),
+                };
+                format!("`{}` {} {null}{default}", it.name, it.kind.definition())
             })
             .collect();
         let names = |count: usize| {

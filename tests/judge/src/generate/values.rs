@@ -32,6 +32,8 @@ pub enum Kind {
     Long,
     FixedBytes,
     Medium,
+    /// An integer that is shown with leading zeros.
+    Zerofill,
     Blob,
     /// A string in UTF-16.
     Wide,
@@ -116,6 +118,7 @@ impl Kind {
             | Kind::Unsigned
             | Kind::Small
             | Kind::Medium
+            | Kind::Zerofill
             | Kind::Decimal
             | Kind::Double
             | Kind::Float
@@ -160,6 +163,7 @@ impl Kind {
             Kind::Long => "TEXT",
             Kind::FixedBytes => "BINARY(2)",
             Kind::Medium => "MEDIUMINT",
+            Kind::Zerofill => "INT(4) ZEROFILL",
             Kind::Blob => "BLOB",
             Kind::Wide => "VARCHAR(40) CHARACTER SET utf16",
             Kind::Cyrillic => "VARCHAR(40) CHARACTER SET cp1251",
@@ -176,6 +180,7 @@ impl Kind {
             Kind::Small | Kind::Medium => {
                 &["0", "1", "1", "2", "3", "4", "5", "-1", "32767", "-32768"]
             }
+            Kind::Zerofill => &["0", "1", "1", "3", "49", "1067", "32767"],
             Kind::Decimal => &[
                 "0",
                 "1",

@@ -48,6 +48,8 @@ pub struct Column {
     pub default: Option<String>,
     /// The default that the server computes for each row, such as `uuid()`.
     pub default_expression: Option<String>,
+    /// Whether it is NOT NULL and has no default. Outside strict mode it then gets [`Column::implicit_value`].
+    pub lacks_default: bool,
     pub is_of_view: bool,
 }
 
@@ -102,6 +104,24 @@ impl ColumnKind {
 impl Column {
     pub fn is_date(&self) -> bool {
         matches!(self.kind, ColumnKind::Date | ColumnKind::DateTime)
+    }
+
+    /// The literal for what MySQL stores if it has neither a value nor a default. `None` if there is no such literal.
+    pub(crate) fn implicit_value(&self) -> Option<&'static str> {
+        match self.kind {
+            ColumnKind::Json => Some("'null'"),
+            ColumnKind::Geometry | ColumnKind::Vector | ColumnKind::Other => None,
+            kind if kind.is_string() || self.has_members() => Some("''"),
+            _ => Some("0"),
+        }
+    }
+
+    /// The number of characters to which ZEROFILL pads an exact number.
+    pub(crate) fn padded_width(&self) -> Option<usize> {
+        let has_point = self.size(1).is_some_and(|it| it > 0);
+        let is_exact = matches!(self.kind, ColumnKind::Integer { .. } | ColumnKind::Decimal);
+        (is_exact && self.definition.ends_with("zerofill"))
+            .then_some(self.size(0)? + usize::from(has_point))
     }
 
     pub(crate) fn has_members(&self) -> bool {
@@ -214,6 +234,7 @@ impl Column {
             is_updated: extra.contains("ON UPDATE"),
             default: None,
             default_expression: None,
+            lacks_default: false,
             is_of_view: false,
         }
     }
@@ -297,6 +318,7 @@ impl Column {
             let parts = it.split(r"\\").map(|it| it.replace(r"\'", "'"));
             parts.collect::<Vec<_>>().join(r"\")
         });
+        let lacks_default = default.is_none() && !is_nullable && !column.is_numbered;
         let default = match default.as_deref() {
             _ if extra.contains("DEFAULT_GENERATED") => None,
             None => is_nullable.then(|| "NULL".to_owned()),
@@ -305,6 +327,7 @@ impl Column {
         Some(Column {
             default,
             default_expression,
+            lacks_default,
             is_of_view: table_type.iter().flatten().any(|it| it == "VIEW"),
             is_nullable,
             ..column

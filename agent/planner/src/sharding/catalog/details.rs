@@ -21,6 +21,8 @@ pub struct Details {
     pub view: Option<View>,
     /// Whether the table is missing from the vschema, yet has rows outside the first shard.
     pub has_stray_rows: bool,
+    /// Whether the table is missing from the vschema and empty, while the router may not have the newest vschema.
+    pub may_have_entry: bool,
     pub triggers: Vec<Trigger>,
 }
 
@@ -40,6 +42,8 @@ pub struct View {
     pub query: Vec<u8>,
     /// Whether the view was created with its own list of column names, which `query` does not include.
     pub renames_columns: bool,
+    /// The `collation_connection` with which it was created. Its strings keep that.
+    pub collation: String,
     pub has_check_option: bool,
     /// Whether the view has ALGORITHM=TEMPTABLE, and so is not updatable.
     pub is_read_only: bool,
@@ -52,6 +56,7 @@ impl Details {
     pub const NONE: &'static Details = &Details {
         view: None,
         has_stray_rows: false,
+        may_have_entry: false,
         triggers: Vec::new(),
     };
 
@@ -99,6 +104,7 @@ impl View {
         Some(View {
             only_table: only_table(&query, keyspace),
             query,
+            collation: String::new(),
             renames_columns: items[..keyword].last()?.symbol == b')',
             has_check_option,
             is_read_only: words
@@ -143,6 +149,7 @@ mod tests {
             select `s$_10`.`b`.`i` AS `i` from `s$_10`.`b` where (`s$_10`.`b`.`i` > '`s$_10`.') WITH CASCADED CHECK OPTION";
         let expected = View {
             query: b"select `b`.`i` AS `i` from `s`.`b` where (`b`.`i` > '`s$_10`.')".to_vec(),
+            collation: String::new(),
             renames_columns: true,
             has_check_option: true,
             is_read_only: false,

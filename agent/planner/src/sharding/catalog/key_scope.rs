@@ -3,14 +3,29 @@
 use vt_sql::IgnoreCase;
 use vt_vschema::{CompiledTable, TableKind, TableVindex};
 
+use super::column::Column;
 use super::keys::{ForeignKey, UniqueKey};
+
+/// A column in which equal values can get different ids from this vindex, so that it says nothing about their shards.
+pub fn loose_column<'c>(vindex: &TableVindex, columns: &'c [Column]) -> Option<&'c Column> {
+    let function = vindex.vindex.function()?;
+    vindex.columns.iter().enumerate().find_map(|(place, name)| {
+        let column = columns.iter().find(|it| it.name.eq_ignore_case(name))?;
+        function
+            .is_stricter_than(place, &column.collation)
+            .then_some(column)
+    })
+}
 
 impl UniqueKey {
     /// Whether rows with equal values could be in different shards, and neither a lookup nor a waiver covers the key.
-    pub fn spans_shards(&self, table: &CompiledTable) -> bool {
+    pub fn spans_shards(&self, table: &CompiledTable, columns: &[Column]) -> bool {
         let covers = |vindex: &TableVindex| {
             let is_filling = vindex.vindex.lookup().is_some_and(|it| it.write_only);
-            vindex.vindex.is_unique() && !is_filling && vindex.columns.iter().all(|it| self.has(it))
+            vindex.vindex.is_unique()
+                && !is_filling
+                && loose_column(vindex, columns).is_none()
+                && vindex.columns.iter().all(|it| self.has(it))
         };
         table.is_spread() && !table.vindexes.iter().any(covers) && !table.waives(&self.name)
     }

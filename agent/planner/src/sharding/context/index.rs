@@ -39,6 +39,8 @@ pub struct Peculiarities {
     pub has_using: bool,
     /// Each `MATCH ... AGAINST`.
     pub searches: Vec<NodeId>,
+    /// Each `DEFAULT(column)`.
+    pub defaults: Vec<NodeId>,
     /// Whether it has a COLLATE, UNION, EXCEPT or INTERSECT.
     pub mixes_collations: bool,
     /// Whether a subquery aggregates outer columns. In `SELECT (SELECT SUM(t.a)) FROM t`, SUM belongs to the outer block.
@@ -215,6 +217,8 @@ impl<'a> Index<'a> {
                     .map(|it| tree.span(it).of(self.sql));
                 let is_search = name.is_some_and(|it| it.eq_ignore_ascii_case(b"MATCH"));
                 found.searches.extend(is_search.then_some(node));
+                let is_default = name.is_some_and(|it| it.eq_ignore_ascii_case(b"DEFAULT"));
+                found.defaults.extend(is_default.then_some(node));
             }
             NodeKind::Star if tree.children(node).count() == 2 => found.long_names.push(node),
             NodeKind::Column => {

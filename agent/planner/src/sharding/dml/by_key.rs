@@ -22,7 +22,6 @@ use crate::sharding::select::hidden_members;
 use crate::sharding::sql::clauses::has_subquery;
 use crate::sharding::sql::literal::is_literal;
 use crate::sharding::table;
-use crate::sharding::table::identity::condition;
 use crate::sharding::table::{RoutedTable, identity, owners};
 
 /// What a statement does to the rows of one of its tables.
@@ -243,11 +242,6 @@ impl<'s, 'a> Change<'s, 'a> {
             if identity.iter().all(|it| is_null(it)) {
                 // An outer join matched no row of this table.
                 continue;
-            }
-            if identity.iter().any(|it| is_null(it)) {
-                return construct(
-                    "an UPDATE or DELETE over several shards of a row whose sharding column is NULL; change that row in its shard, after USE `keyspace:shard`",
-                );
             }
             if seen.insert(identity) {
                 found.push(MatchedRow {
@@ -472,7 +466,7 @@ impl<'s, 'a> Change<'s, 'a> {
     pub fn condition(&self, rows: &[&MatchedRow<'_>]) -> Vec<u8> {
         let deciding = self.used.sharding_columns();
         let rows: Vec<&[Vec<u8>]> = rows.iter().map(|it| it.identity).collect();
-        condition(&self.identity, deciding, &rows)
+        identity::of_rows(&self.identity, deciding, &rows)
     }
 
     /// `only` has the computed values if the statement changes one row. Otherwise they are in the table `vt`.

@@ -172,6 +172,9 @@ impl<'a> InsertRows<'a> {
             Value::Given(node) => return statement.literals().stored(node, kind),
             Value::Default(default) => default,
         };
+        // In strict mode, the shard refuses the row.
+        let implicit = self.column(column).filter(|it| it.lacks_default);
+        let default = default.or(implicit.and_then(Column::implicit_value));
         default.map_or(Key::Anywhere, |it| {
             stored_literal(it.as_bytes(), options, kind)
         })

@@ -40,12 +40,12 @@ pub fn of_rows(
             continue;
         }
         for (row, id) in given.rows.iter().zip(&ids) {
-            match given.id(insert.statement, row, vindex) {
-                Ok(other) if other == *id => {}
-                // A NULL is fine: no query finds a row by NULL.
-                Err(Refusal::NullKey(_)) => {}
-                Ok(_) => return construct(disagreement(vindex)),
-                Err(refusal) => return Err(refusal),
+            // A NULL is fine: no query finds a row by NULL.
+            let is_null = |it: &String| given.key(insert.statement, row, it) == Key::Null;
+            if !vindex.columns.iter().any(is_null)
+                && given.id(insert.statement, row, vindex)? != *id
+            {
+                return construct(disagreement(vindex));
             }
         }
     }

@@ -132,16 +132,17 @@ impl<'i, 's, 'a> UpsertUpdate<'i, 's, 'a> {
             .iter()
             .position(|it| it.eq_ignore_case(&reference.column));
         let value = place.and_then(|it| given.rows[0].values.get(it));
-        let Some(value) =
-            value.filter(|it| !is_replaced && statement.tree.kind(**it) != NodeKind::Default)
-        else {
+        let value = value.filter(|it| statement.tree.kind(**it) != NodeKind::Default);
+        let column = table.column(statement, &reference.column);
+        let default = column.and_then(|it| it.default.as_deref().filter(|_| !it.is_generated));
+        let text = value.map(|it| statement.text(statement.tree.bare(*it)));
+        let Some(text) = text.or(default.map(str::as_bytes)).filter(|_| !is_replaced) else {
             return construct(format!(
-                "{} in ON DUPLICATE KEY UPDATE, when the new row has no explicit value for that column, or a trigger sets it; write the value in its place",
+                "{} in ON DUPLICATE KEY UPDATE, when that column gets a computed default, or a trigger sets it; write the value in its place",
                 String::from_utf8_lossy(statement.text(reference.node))
             ));
         };
-        let text = statement.text(statement.tree.bare(*value));
-        match table.column(statement, &reference.column) {
+        match column {
             Some(column) if !reference.is_copy && !text.eq_ignore_ascii_case(b"NULL") => {
                 self.typed(reference, column, text)
             }

@@ -77,7 +77,7 @@ pub struct Duties<'a> {
     pub children: Vec<&'a ForeignKey>,
     /// Whether MySQL would look for a parent in the wrong shard, also if the write leaves that key as it is.
     pub misses_parents: bool,
-    /// Whether the router runs a cascade, which MySQL must not run too.
+    /// Whether the router runs a cascade or looks for children, which MySQL must not do too.
     pub cascades: bool,
 }
 
@@ -96,11 +96,11 @@ impl<'a> Duties<'a> {
         are_off: bool,
     ) -> Result<Self, Refusal> {
         let keys = table.keys()?;
-        let mut duties = Duties::default();
+        let (mut duties, columns) = (Duties::default(), table.columns()?);
         let unique = keys
             .unique
             .iter()
-            .filter(|it| it.is_plain && it.spans_shards(table.entry));
+            .filter(|it| it.is_plain && it.spans_shards(table.entry, columns));
         if keys.foreign.is_empty() && keys.referencing.is_empty() && unique.clone().count() == 0 {
             return Ok(duties);
         }
@@ -119,8 +119,8 @@ impl<'a> Duties<'a> {
         for key in referenced(table, event)? {
             let is_routers = needs_router(table, key, event, &mut Visited::new())?;
             // MySQL would find the children of a row that the statement deletes later, or that moves to another shard.
-            let acts = event.in_children(key).is_some() || key.child == key.parent;
-            duties.cascades |= moves || is_routers && acts || table.is_waived(key)?;
+            // So would a replica of the keyspace's log, which can get a parent's DELETE before that of its children.
+            duties.cascades |= moves || is_routers || table.is_waived(key)?;
             referencing.push((key, is_routers));
         }
         let has_all = are_off || duties.misses_parents || duties.cascades;

@@ -9,6 +9,7 @@ use super::{constants, update_delete};
 use crate::sharding::catalog::Isolation;
 use crate::sharding::context::Statement;
 use crate::sharding::plan::Route;
+use crate::sharding::refusal::Refusal;
 use crate::sharding::sql::clauses::without_version_marks;
 use crate::sharding::table::RoutedTable;
 use crate::sharding::{route, table};
@@ -92,6 +93,17 @@ pub fn checks<'a>(statement: &Statement<'a>, all: &mut [RoutedTable<'a>]) -> Pas
         statement.questions.reads_clock.set(true);
     }
     update_delete::check_targets(statement)?;
+    for used in
+        table::changed(statement, all).filter(|it| statement.is_insert() && it.is_unlisted())
+    {
+        let details = statement.catalog.details(used.keyspace.name, &used.name);
+        if details.is_some_and(|it| it.may_have_entry) {
+            return Err(Refusal::Unrouted(format!(
+                "this router has no coordinator, so it cannot tell whether the empty table {} has been sharded; try again later",
+                String::from_utf8_lossy(&used.name)
+            )));
+        }
+    }
     table::check_column_spellings(statement, all)?;
     Ok(Unchanged)
 }

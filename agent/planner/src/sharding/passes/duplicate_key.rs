@@ -70,7 +70,9 @@ pub fn may_be_elsewhere(
     if kind == Kind::Takes && insert.vschema.is_spread() {
         let keys = table::keys(insert.statement, insert.table)?;
         let mut deciding = insert.table.sharding_columns().iter();
-        if deciding.any(|column| keys.unique.iter().any(|it| !it.has(column))) {
+        if deciding.any(|column| keys.unique.iter().any(|it| !it.has(column)))
+            || !spanning_keys(insert)?.is_empty()
+        {
             return Ok(true);
         }
     }
@@ -288,7 +290,8 @@ fn keys(insert: &Insert<'_, '_>) -> Result<Vec<Vec<String>>, Refusal> {
 /// The columns of the unique keys that the router checks in all shards after the INSERT.
 fn spanning_keys<'a>(insert: &Insert<'_, 'a>) -> Result<Vec<&'a [String]>, Refusal> {
     let all = table::keys(insert.statement, insert.table)?.unique.iter();
-    let spanning = all.filter(|it| it.spans_shards(insert.vschema));
+    let spanning =
+        all.filter(|it| it.spans_shards(insert.vschema, insert.table.columns(insert.statement)));
     Ok(spanning.map(|it| &it.columns[..]).collect())
 }
 
@@ -415,7 +418,7 @@ impl<'a> Conflicts<'a> {
 
     fn condition(&self, insert: &Insert<'_, '_>) -> Vec<u8> {
         let deciding = insert.table.sharding_columns();
-        identity::condition(&self.identity, deciding, &self.rows)
+        identity::of_rows(&self.identity, deciding, &self.rows)
     }
 }
 

@@ -14,9 +14,9 @@ use super::pass::{PassOutcome::Unchanged, PassResult, planned, rewritten};
 use crate::sharding::dml::enum_errors;
 use crate::sharding::dml::insert::Insert;
 use crate::sharding::dml::insert_batches::Batches;
-use crate::sharding::dml::insert_source::target_columns;
+use crate::sharding::dml::insert_source::{SourceQuery, target_columns};
 use crate::sharding::plan::query::{Item, Query};
-use crate::sharding::plan::{Answer, Route};
+use crate::sharding::plan::{Answer, Route, StepKind, WriteStep};
 use crate::sharding::refusal::{Refusal, construct};
 use crate::sharding::table::reads_snapshot;
 
@@ -35,7 +35,10 @@ pub fn run(insert: &Insert<'_, '_>) -> PassResult {
     let Some(query) = insert.query() else {
         return Ok(Unchanged);
     };
-    check_duplicates(insert)?;
+    let columns = columns_of_query(insert);
+    if !columns.is_empty() {
+        return row_by_row(insert, query, &columns);
+    }
     let (names, reading) = reading(insert, query);
     if let Some(batches) = Batches::of(insert) {
         let mut first_try = reading.clone();
@@ -60,7 +63,10 @@ pub fn run(insert: &Insert<'_, '_>) -> PassResult {
 /// Otherwise it gets locks, which keep them from changing between the shards.
 pub fn at_once_or_locked(insert: &Insert<'_, '_>) -> PassResult {
     let statement = insert.statement;
-    if let (Some(query), Ok(())) = (insert.query(), check_duplicates(insert)) {
+    if let Some(query) = insert
+        .query()
+        .filter(|_| columns_of_query(insert).is_empty())
+    {
         let (names, mut reading) = reading(insert, query);
         reading.rows_max = statement.catalog.batch_rows();
         if let Answer::Rows(rows) = statement.questions.attempt(reading)? {
@@ -90,37 +96,97 @@ fn with_rows(
     names: &[Vec<u8>],
     rows: &[Vec<Vec<u8>>],
 ) -> PassResult {
-    let statement = insert.statement;
     if rows.is_empty() {
         return planned(Route::Steps(Vec::new()));
     }
-    if rows[0].len() != names.len() {
+    check_values(insert, query, names, rows)?;
+    let rows = Vec::from_iter(rows.iter().map(Vec::as_slice));
+    rewritten(
+        as_values(insert, query, &rows)
+            .apply(insert.statement.sql)
+            .bytes,
+    )
+}
+
+/// Fails if `rows`, of which there is one at least, are not what the columns `names` would get on one server.
+fn check_values(
+    insert: &Insert<'_, '_>,
+    query: NodeId,
+    names: &[Vec<u8>],
+    rows: &[impl AsRef<[Vec<u8>]>],
+) -> Result<(), Refusal> {
+    let statement = insert.statement;
+    if rows[0].as_ref().len() != names.len() {
         return Err(Refusal::ColumnCount(1));
     }
     for (place, name) in names.iter().enumerate() {
         if let Some(column) = insert.table.column(statement, name) {
-            let values = rows.iter().map(|it| &it[place][..]);
+            let values = rows.iter().map(|it| &it.as_ref()[place][..]);
             enum_errors::check_copy(column, values, || {
                 enum_errors::is_in_query(insert, place, locks_of_source(insert, query))
             })?;
         }
     }
+    Ok(())
+}
+
+fn as_values(insert: &Insert<'_, '_>, query: NodeId, rows: &[&[Vec<u8>]]) -> Splices {
     let rows = rows
         .iter()
         .map(|row| [b"(", &row.join(&b", "[..])[..], b")"].concat());
     let rows: Vec<_> = rows.collect();
     let mut splices = Splices::default();
     let values = [b"VALUES ", &rows.join(&b", "[..])[..]].concat();
-    splices.replace(statement.tree.span(query), values);
-    rewritten(splices.apply(statement.sql).bytes)
+    splices.replace(insert.statement.tree.span(query), values);
+    splices
 }
 
-/// Refuses ON DUPLICATE KEY UPDATE that names columns of the query, because the query is replaced by its rows.
-fn check_duplicates(insert: &Insert<'_, '_>) -> Result<(), Refusal> {
+/// Upserts each row by itself, with its values in place of the query's `columns` in ON DUPLICATE KEY UPDATE.
+fn row_by_row(insert: &Insert<'_, '_>, query: NodeId, columns: &[NodeId]) -> PassResult {
+    let (statement, tree) = (insert.statement, insert.statement.tree);
+    let block = SourceQuery::of(insert).map(|it| it.block);
+    let is_known = |it: &NodeId| {
+        let owner = statement.names.column(*it).map(|it| it.owner);
+        matches!((owner, block), (Some(Owner::Table(table)), Some(block)) if block.tables.contains(&table))
+    };
+    let list = block.and_then(|it| tree.child(it.node, |it| it == NodeKind::SelectList));
+    let is_distinct = SourceQuery::of(insert).is_some_and(SourceQuery::is_distinct);
+    let Some(list) = list.filter(|_| columns.iter().all(is_known) && !is_distinct) else {
+        return construct(
+            "ON DUPLICATE KEY UPDATE that reads a column of a DISTINCT query or a UNION, or one that is unknown; use VALUES(column)",
+        );
+    };
+    let names = target_columns(insert);
+    let targets = names.iter().map(|it| insert.table.column(statement, it));
+    let targets = targets.chain(columns.iter().map(|_| None));
+    let items = targets.map(|it| Item::Computed(it.cloned())).collect();
+    let mut source = statement.source().query();
+    let source = source.select_too(list, columns).node(query);
+    let rows =
+        (statement.questions).rows(source.without_options(statement.options).finish(items))?;
+    let (rows, values): (Vec<_>, Vec<_>) = rows.iter().map(|it| it.split_at(names.len())).unzip();
+    if !rows.is_empty() {
+        check_values(insert, query, &names, &rows)?;
+    }
+    let steps = rows.iter().zip(values).map(|(row, values)| {
+        let mut splices = as_values(insert, query, &[row]);
+        for (column, value) in columns.iter().zip(values) {
+            splices.replace(tree.span(*column), [b"(", &value[..], b")"].concat());
+        }
+        WriteStep::new(
+            StepKind::Statement(splices.apply(statement.sql).bytes),
+            true,
+        )
+    });
+    planned(Route::Steps(steps.collect()))
+}
+
+/// The columns of the query that ON DUPLICATE KEY UPDATE reads.
+fn columns_of_query(insert: &Insert<'_, '_>) -> Vec<NodeId> {
     let statement = insert.statement;
     let tree = statement.tree;
     let Some(changes) = tree.child(tree.root(), |it| it == NodeKind::OnDuplicate) else {
-        return Ok(());
+        return Vec::new();
     };
     let is_of_query = |node: &NodeId| {
         let column = statement.names.column(*node);
@@ -130,13 +196,7 @@ fn check_duplicates(insert: &Insert<'_, '_>) -> Result<(), Refusal> {
             None => tree.kind(*node) == NodeKind::Column,
         }
     };
-    match tree.descendants(changes).find(is_of_query) {
-        Some(column) => construct(format!(
-            "ON DUPLICATE KEY UPDATE that reads {}, a column of the INSERT's SELECT; use VALUES(column)",
-            String::from_utf8_lossy(statement.text(column))
-        )),
-        None => Ok(()),
-    }
+    tree.descendants(changes).filter(is_of_query).collect()
 }
 
 /// The locking clause to append to the query, if any.

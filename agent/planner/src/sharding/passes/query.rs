@@ -7,7 +7,9 @@ use crate::sharding::context::Statement;
 use crate::sharding::plan::Route;
 use crate::sharding::refusal::construct;
 use crate::sharding::select::target::Target;
-use crate::sharding::select::{automatic_keys, hidden_members, hints, lists, reduce};
+use crate::sharding::select::{
+    automatic_keys, hidden_members, hints, lists, reduce, repeated_hour,
+};
 use crate::sharding::table::RoutedTable;
 
 /// Refuses GET_LOCK() and its relatives in a query over several replica sets: a named lock only works on one server.
@@ -61,6 +63,9 @@ pub fn lists<'a>(statement: &Statement<'a>, all: &mut [RoutedTable<'a>]) -> Pass
 }
 
 pub fn reduce<'a>(statement: &Statement<'a>, all: &mut [RoutedTable<'a>]) -> PassResult {
+    if reduce::is_spread(all) {
+        repeated_hour::check(statement, all)?;
+    }
     rewritten(reduce::reduce(statement, all)?)
 }
 

@@ -249,7 +249,7 @@ impl<'a> Queue<'_, 'a> {
         let deciding = self.table.sharding_columns();
         let condition = match keys {
             [] => b"FALSE".to_vec(),
-            keys => identity::condition(&self.identity, deciding, keys),
+            keys => identity::of_rows(&self.identity, deciding, keys),
         };
         add_condition(tree, self.shape.block.node, &condition, &mut splices);
         splices

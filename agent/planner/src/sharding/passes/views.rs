@@ -5,7 +5,7 @@ use vt_sql::{
     ClientCharset, IgnoreCase, LexOptions, Lexer, Span, TokenKind,
     splice::{Splices, quoted},
     syntax::{
-        NodeId, NodeKind,
+        Literal, NodeId, NodeKind,
         names::{Owner, Source},
     },
 };
@@ -103,7 +103,12 @@ fn derived(
     if !lock.is_empty() && !statement.reparse(&view.query, |it| Ok(is_merged(it)))? {
         lock.clear();
     }
-    let mut text = [b"(", &view.query[..], &lock].concat();
+    let mut text = [
+        b"(",
+        &with_own_collation(statement, table, view)?[..],
+        &lock,
+    ]
+    .concat();
     text.extend([b") AS ", &alias(statement, table)[..]].concat());
     if view.renames_columns {
         let columns = table.columns(statement).iter();
@@ -111,6 +116,50 @@ fn derived(
         text.extend([b" (", &columns.join(&b", "[..])[..], b")"].concat());
     }
     Ok(text)
+}
+
+/// The view's query, in which a column that gets its collation from a string has the view's, and not the session's.
+fn with_own_collation(
+    statement: &Statement<'_>,
+    table: &RoutedTable<'_>,
+    view: &View,
+) -> Result<Vec<u8>, Refusal> {
+    let (columns, collation) = (table.columns(statement), &view.collation);
+    if statement
+        .catalog
+        .collation()
+        .is_none_or(|it| it == collation)
+    {
+        return Ok(view.query.clone());
+    }
+    let charset = collation.split('_').next().unwrap_or_default();
+    statement.reparse(&view.query, |query| {
+        let (tree, mut splices) = (query.tree, Splices::default());
+        let mut open = vec![tree.root()];
+        while let Some(node) = open.pop() {
+            match tree.kind(node) {
+                NodeKind::Query | NodeKind::SetOperation { .. } | NodeKind::Subquery => {
+                    open.extend(tree.children(node))
+                }
+                NodeKind::Select { .. } => {
+                    for (item, column) in tree.items(node, NodeKind::SelectList).zip(columns) {
+                        let value = value_of(tree, item);
+                        let is_string = |it| tree.kind(it) == NodeKind::Literal(Literal::Text);
+                        if column.collation == *collation && tree.descendants(value).any(is_string)
+                        {
+                            splices.insert(tree.span(value).start, "CONVERT(");
+                            splices.insert(
+                                tree.span(value).end,
+                                format!(" USING {charset}) COLLATE {collation}"),
+                            );
+                        }
+                    }
+                }
+                _ => {}
+            }
+        }
+        Ok(splices.apply(query.sql).bytes)
+    })
 }
 
 fn is_merged(view: &Statement<'_>) -> bool {

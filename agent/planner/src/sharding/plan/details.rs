@@ -26,10 +26,10 @@ impl Details {
         parts
     }
 
-    /// The query for the body and the event of each trigger of the table.
+    /// The query for the body, the event and the name of each trigger of the table.
     pub fn triggers(shard: &Shard, table: &[u8]) -> Part {
         let sql = format!(
-            "SELECT action_statement, event_manipulation FROM information_schema.triggers WHERE event_object_schema = 0x{} AND event_object_table = 0x{}",
+            "SELECT action_statement, event_manipulation, trigger_name FROM information_schema.triggers WHERE event_object_schema = 0x{} AND event_object_table = 0x{}",
             hex(shard.schema.as_bytes()),
             hex(table)
         );

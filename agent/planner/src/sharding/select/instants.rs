@@ -3,7 +3,6 @@
 //! so that pages skip rows. Each shard therefore also sends the column's `UNIX_TIMESTAMP()`.
 
 use vt_sql::{
-    splice::Splices,
     syntax::{
         NodeId, NodeKind,
         names::{Block, TableId},
@@ -24,7 +23,7 @@ pub struct Instant<'a> {
     pub column: &'a Column,
     /// The column's position in its table.
     place: usize,
-    is_grouped: bool,
+    pub is_grouped: bool,
 }
 
 impl<'a> Instant<'a> {
@@ -71,19 +70,6 @@ impl<'a> Instant<'a> {
             .collect()
     }
 
-    /// Those that a union of the table's shards has to provide. None if a `*` could not be kept from returning them.
-    pub fn of_table(resolver: &ColumnResolver<'_, 'a>, table: TableId) -> Vec<Self> {
-        let names = resolver.statement.names;
-        let block = names.block(names.table(table).block);
-        let mut all = Self::all_of(resolver, block);
-        let can_list = || {
-            stars(resolver.statement, block)
-                .all(|it| resolver.columns_of(it, &block.tables).is_some())
-        };
-        all.retain(|it| it.table == table && can_list());
-        all
-    }
-
     /// Whether GROUP BY has the column, or its table's key.
     fn is_one_in_a_group(&self, resolver: &ColumnResolver<'_, '_>, block: &Block) -> bool {
         let keys = group_keys(resolver.statement, block).unwrap_or_default();
@@ -111,37 +97,6 @@ impl<'a> Instant<'a> {
         };
         Column::of_type(name, kind, &definition)
     }
-}
-
-/// Makes the statement read these instants from their unions, and keeps each `*` from returning them.
-pub fn put(resolver: &ColumnResolver<'_, '_>, instants: &[Instant<'_>], splices: &mut Splices) {
-    let Statement { tree, names, .. } = resolver.statement;
-    for instant in instants {
-        let name = resolver.text_of(instant.table, &instant.as_column());
-        let text = if instant.is_grouped {
-            [b"MIN(", &name[..], b")"].concat()
-        } else {
-            name
-        };
-        splices.overwrite(tree.span(instant.node), text);
-        let block = names.block(names.table(instant.table).block);
-        for star in stars(resolver.statement, block) {
-            let columns = resolver.columns_of(star, &block.tables).unwrap_or_default();
-            if columns.iter().any(|it| it.0 == instant.table) && !splices.touch(tree.span(star)) {
-                let list = columns.iter().map(|it| resolver.text_of(it.0, it.1));
-                splices.replace(tree.span(star), Vec::from_iter(list).join(&b", "[..]));
-            }
-        }
-    }
-}
-
-fn stars<'t>(
-    statement: &'t Statement<'_>,
-    block: &Block,
-) -> impl Iterator<Item = NodeId> + use<'t> {
-    let tree = statement.tree;
-    let items = tree.items(block.node, NodeKind::SelectList);
-    items.filter(|it| tree.kind(*it) == NodeKind::Star)
 }
 
 /// The column in `UNIX_TIMESTAMP(column)`.

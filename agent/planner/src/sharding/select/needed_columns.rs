@@ -35,7 +35,7 @@ pub fn needed<'a>(
     let filters = index.filters_of(table.id).filter(|it| it.is_repeatable);
     let filters: Vec<NodeId> = filters.map(|it| it.condition).collect();
     let mut left_to_shards = table.reduction.subqueries.clone();
-    left_to_shards.extend(text_search::conditions(statement, table, &filters)?);
+    left_to_shards.extend(text_search::conditions(statement, table));
     let (peculiarities, mentions) = (index.peculiarities(), mentions(statement, table));
     let named = |mentions: &[Span]| {
         let found = BTreeSet::from_iter(mentions.iter().map(|it| it.name_of(statement.sql)));

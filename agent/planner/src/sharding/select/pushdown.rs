@@ -36,6 +36,7 @@ use super::instants::Instant;
 use super::listing::outermost_block;
 use super::needed_columns::needed;
 use super::scan::shards_by_set;
+use super::text_search;
 use super::union_branches::limits_rows;
 use crate::sharding::catalog::column::Column;
 use crate::sharding::context::Statement;
@@ -93,6 +94,10 @@ pub fn push_down(
     let tree = statement.tree;
     let mut done = BTreeSet::new();
     if tree.kind(tree.root()) != NodeKind::Query || !all.iter().any(|it| needs_union(it, set)) {
+        return done;
+    }
+    let uses_score = |it| text_search::scores(statement, it) != Ok(Vec::new());
+    if !statement.index.peculiarities().defaults.is_empty() || all.iter().any(uses_score) {
         return done;
     }
     let unqualified = unqualified(statement, all);

@@ -12,7 +12,7 @@ use super::dependent_columns::put_dependents;
 use super::pushdown::push_down;
 
 use super::columns::ColumnResolver;
-use super::instants::{self, Instant};
+use super::shard_columns::{self, ShardColumn};
 use super::union_branches::UnionBranches;
 
 use super::workarounds::put_workarounds;
@@ -98,7 +98,7 @@ impl Target {
     ) -> Result<Splices, Refusal> {
         let grouped = united.clone();
         let resolver = ColumnResolver { statement, all };
-        let (mut left_to_shards, mut instants) = (Vec::new(), Vec::new());
+        let (mut left_to_shards, mut added) = (Vec::new(), Vec::new());
         for table in all.iter().filter(|it| !grouped.contains(&it.id)) {
             let is_changed = statement.names.table(table.id).changes;
             let own = shard.filter(|_| is_changed).map(|shard| RoutedTable {
@@ -106,9 +106,8 @@ impl Target {
                 ..table.clone()
             });
             let table = own.as_ref().unwrap_or(table);
-            let own_instants = Instant::of_table(&resolver, table.id);
-            if let Some(conditions) = put(statement, (table, &own_instants), self, &mut splices)? {
-                instants.extend(own_instants);
+            if let Some((conditions, own)) = put(&resolver, table, self, &mut splices)? {
+                added.extend(own);
                 united.insert(table.id);
                 left_to_shards.extend(conditions);
             }
@@ -120,7 +119,7 @@ impl Target {
             put_locks(statement, all, &united, &mut splices);
         }
         unqualify(statement, all, &mut splices);
-        instants::put(&resolver, &instants, &mut splices);
+        shard_columns::put(&resolver, &added, &mut splices);
         keep_names(statement.tree, statement.sql, &mut splices);
         for condition in left_to_shards {
             splices.overwrite(statement.tree.span(condition), "TRUE");
@@ -146,13 +145,17 @@ impl Target {
     }
 }
 
-/// Replaces a table by one shard's table or a union of shards. For a union, returns the conditions its branches apply.
+/// The conditions that the branches of a union apply, and the columns that they add.
+type United = (Vec<NodeId>, Vec<ShardColumn>);
+
+/// Replaces a table by one shard's table, or by a union of shards.
 fn put(
-    statement: &Statement<'_>,
-    (table, instants): (&RoutedTable<'_>, &[Instant<'_>]),
+    resolver: &ColumnResolver<'_, '_>,
+    table: &RoutedTable<'_>,
     target: &Target,
     splices: &mut Splices,
-) -> Result<Option<Vec<NodeId>>, Refusal> {
+) -> Result<Option<United>, Refusal> {
+    let statement = resolver.statement;
     let shards = &table.keyspace.shards;
     let is_here = |shard: &usize| shards[*shard].set == target.set;
     let own = shards.iter().position(|it| it.schema == target.schema);
@@ -173,9 +176,10 @@ fn put(
         shards: table.shards.first().copied().into_iter().collect(),
         ..table.clone()
     });
-    let branches = UnionBranches::of(statement, copy.as_ref().unwrap_or(table), instants)?;
+    let added = shard_columns::of_table(resolver, table)?;
+    let branches = UnionBranches::of(statement, copy.as_ref().unwrap_or(table), &added)?;
     splices.replace(statement.tree.span(node), branches.derived(target.set));
-    Ok(Some(branches.needed.left_to_shards))
+    Ok(Some((branches.needed.left_to_shards, added)))
 }
 
 /// The tables whose joins would be pushed down to the shards.

@@ -3,35 +3,46 @@
 
 use vt_sql::syntax::{NodeId, names::Owner};
 
+use crate::directive::Directives;
 use crate::sharding::context::Statement;
 use crate::sharding::refusal::{Refusal, construct};
 use crate::sharding::table::RoutedTable;
 
-/// Those of the table's `filters` that search it. Fails if the statement searches it anywhere else.
-pub fn conditions(
-    statement: &Statement<'_>,
-    table: &RoutedTable<'_>,
-    filters: &[NodeId],
-) -> Result<Vec<NodeId>, Refusal> {
-    let (tree, mut searching) = (statement.tree, Vec::new());
-    for search in &statement.index.peculiarities().searches {
-        let column = tree.children(*search).nth(1);
+/// Each search of the table, with the condition that the shards apply it in. The others are used for their score.
+fn searches(statement: &Statement<'_>, table: &RoutedTable<'_>) -> Vec<(NodeId, Option<NodeId>)> {
+    let Statement { tree, index, .. } = statement;
+    let is_own = |search: &&NodeId| {
+        let column = tree.children(**search).nth(1);
         let column = column.and_then(|it| statement.names.column(it));
-        if column.is_none_or(|it| it.owner != Owner::Table(table.id)) {
-            continue;
-        }
-        let Some(filter) = filters
-            .iter()
-            .find(|it| tree.span(**it).contains(tree.span(*search)))
-        else {
-            return construct(format!(
-                "the score of MATCH, or its QUERY EXPANSION, over several shards of {}, because each shard ranks by its own rows; \
-                 use MATCH only as a condition on that table, or add a condition on the sharding column",
-                String::from_utf8_lossy(&table.name)
-            ));
-        };
-        searching.push(*filter);
+        column.is_some_and(|it| it.owner == Owner::Table(table.id))
+    };
+    let with_filter = |search: &NodeId| {
+        let filters = index.filters_of(table.id).filter(|it| it.is_repeatable);
+        let mut filters = filters.map(|it| it.condition);
+        let filter = filters.find(|it| tree.span(*it).contains(tree.span(*search)));
+        (*search, filter)
+    };
+    let all = index.peculiarities().searches.iter();
+    all.filter(is_own).map(with_filter).collect()
+}
+
+/// The table's conditions that search it.
+pub fn conditions(statement: &Statement<'_>, table: &RoutedTable<'_>) -> Vec<NodeId> {
+    let mut all = Vec::from_iter(searches(statement, table).iter().filter_map(|it| it.1));
+    all.dedup();
+    all
+}
+
+/// The searches whose score the statement uses. Fails unless it accepts each shard's own.
+pub fn scores(statement: &Statement<'_>, table: &RoutedTable<'_>) -> Result<Vec<NodeId>, Refusal> {
+    let all = searches(statement, table).into_iter();
+    let all = Vec::from_iter(all.filter(|it| it.1.is_none()).map(|it| it.0));
+    if all.is_empty() || Directives::find(statement.sql, statement.options).allow_shard_scores {
+        return Ok(all);
     }
-    searching.dedup();
-    Ok(searching)
+    construct(format!(
+        "the score of MATCH, or its QUERY EXPANSION, over several shards of {}, because each shard ranks by its own rows; \
+         accept that with SELECT /*vt+ ALLOW_SHARD_SCORES */, or use MATCH only as a condition on that table",
+        String::from_utf8_lossy(&table.name)
+    ))
 }

@@ -7,9 +7,9 @@ use vt_sql::{
     syntax::{Literal, NodeId, NodeKind, names::Owner},
 };
 
-use super::instants::Instant;
 use super::needed_columns::{Needed, needed};
 use super::scan::{Scan, shards_by_set};
+use super::shard_columns::ShardColumn;
 use super::transfer::{ALL_ROWS, arrived, from_json, stored_list};
 use super::union_types;
 use crate::sharding::catalog::column::Column;
@@ -25,42 +25,32 @@ pub struct UnionBranches<'s, 'a> {
     table: &'s RoutedTable<'a>,
     scan: Scan<'s, 'a>,
     pub needed: Needed<'a>,
-    /// The further columns for [`Instant`]s, each with its expression.
-    instants: Vec<(Column, Vec<u8>)>,
+    /// Each [`ShardColumn`] with its expression.
+    added: Vec<(Column, Vec<u8>)>,
 }
 
 impl<'s, 'a> UnionBranches<'s, 'a> {
     pub fn of(
         statement: &'s Statement<'a>,
         table: &'s RoutedTable<'a>,
-        instants: &[Instant<'_>],
+        added: &[ShardColumn],
     ) -> Result<Self, Refusal> {
-        let with_value = |it: &Instant<'_>| {
-            (
-                it.as_column(),
-                Instant::in_shard(&quoted(it.column.name.as_bytes())),
-            )
-        };
-        let mut instants = Vec::from_iter(instants.iter().map(with_value));
-        instants.sort_by(|one, other| one.0.name.cmp(&other.0.name));
-        instants.dedup();
+        let mut added =
+            Vec::from_iter(added.iter().map(|it| (it.column.clone(), it.value.clone())));
+        added.sort_by(|one, other| one.0.name.cmp(&other.0.name));
+        added.dedup();
         Ok(UnionBranches {
             statement,
             table,
             scan: Scan::of(statement, table),
             needed: needed(statement, table)?,
-            instants,
+            added,
         })
     }
 
     fn columns(&self) -> Vec<&Column> {
-        let instants = self.instants.iter().map(|it| &it.0);
-        self.needed
-            .columns
-            .iter()
-            .copied()
-            .chain(instants)
-            .collect()
+        let added = self.added.iter().map(|it| &it.0);
+        self.needed.columns.iter().copied().chain(added).collect()
     }
 
     fn branches(&self, list: &[u8], shards: &[usize], inline: bool) -> Vec<u8> {
@@ -92,16 +82,9 @@ impl<'s, 'a> UnionBranches<'s, 'a> {
     fn union(&self, set: usize) -> Text {
         let columns = &self.columns();
         let name = |column: &Column| quoted(column.name.as_bytes());
-        let instants = self.instants.iter();
-        let instants =
-            instants.map(|(column, value)| [&value[..], b" AS ", &name(column)].concat());
-        let names = Vec::from_iter(
-            self.needed
-                .columns
-                .iter()
-                .map(|it| name(it))
-                .chain(instants),
-        );
+        let added = self.added.iter();
+        let added = added.map(|(column, value)| [&value[..], b" AS ", &name(column)].concat());
+        let names = Vec::from_iter(self.needed.columns.iter().map(|it| name(it)).chain(added));
         let mut sets = shards_by_set(self.table);
         let mut union = Text::default();
         match sets.remove(&set) {
@@ -118,7 +101,7 @@ impl<'s, 'a> UnionBranches<'s, 'a> {
     /// Adds a fetch of the rows on another replica set, and returns its index.
     fn fetch(&self, set: usize, there: &[usize]) -> usize {
         let mut row = stored_list(self.statement, &self.needed.columns);
-        for (column, value) in &self.instants {
+        for (column, value) in &self.added {
             let value = encoding::select(column, &column.form, &String::from_utf8_lossy(value));
             row.extend(format!(", {value}").into_bytes());
         }

@@ -1,6 +1,6 @@
 //! Restores the column types that a UNION loses. There an ENUM or SET becomes a string, which sorts
-//! and computes differently; TINYINT(1) is no longer a boolean to drivers; ZEROFILL is dropped. A
-//! JSON_TABLE column can have any of these types, so each row passes through one.
+//! and computes differently; TINYINT(1) is no longer a boolean to drivers. A
+//! JSON_TABLE column can have these types, so each row passes through one.
 
 use vt_sql::{
     IgnoreCase,
@@ -69,10 +69,7 @@ fn lost_type(statement: &Statement<'_>, column: &Column) -> Option<String> {
             !column.has_known_members() && usage(statement, &column.name) == Usage::Listed;
         return (!stays_text).then(|| collated(definition, column));
     }
-    match &definition[..] {
-        "tinyint(1)" => Some("BOOL".to_owned()),
-        _ => definition.ends_with("zerofill").then(|| definition.clone()),
-    }
+    (definition == "tinyint(1)").then(|| "BOOL".to_owned())
 }
 
 /// Appends the column's COLLATE clause to a type.

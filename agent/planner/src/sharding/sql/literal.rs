@@ -116,13 +116,12 @@ impl<'a> Literals<'a> {
     /// Converts a literal as INSERT would. In a text column, 1 is stored as '1', though it compares equal to '01' too.
     pub fn stored(self, node: NodeId, kind: ColumnKind) -> Key<'a> {
         let text = self.tree.span(self.tree.bare(node)).of(self.sql);
-        let is_plain = matches!(text, [b'0'] | [b'1'..=b'9', ..])
-            && text.len() < DIGITS_MAX
-            && text.iter().all(u8::is_ascii_digit);
-        let mut key = if is_plain && kind.is_string() {
-            Key::Text(text.into())
-        } else {
-            self.read(node, kind)
+        let mut key = match (kind, self.read(node, kind)) {
+            (ColumnKind::Integer { min, max }, key @ (Key::Nowhere | Key::Anywhere)) => {
+                rounded(text).map_or(key, |it| within(it, min, max))
+            }
+            _ if kind.is_string() && is_stored_as_written(text) => Key::Text(text.into()),
+            (_, key) => key,
         };
         if let (Key::Text(text), ColumnKind::FixedBinary(length)) = (&mut key, kind)
             && text.len() < length
@@ -135,6 +134,31 @@ impl<'a> Literals<'a> {
 
 /// MySQL might store a number with this many digits or more as a different string.
 const DIGITS_MAX: usize = 19;
+
+/// Whether the text is a number that MySQL prints in the same way: without needless zeros before it, and not -0.
+fn is_stored_as_written(text: &[u8]) -> bool {
+    let digits = text.strip_prefix(b"-").unwrap_or(text);
+    let is_digits = |it: &[u8]| !it.is_empty() && it.iter().all(u8::is_ascii_digit);
+    matches!(digits, [b'0'] | [b'0', b'.', ..] | [b'1'..=b'9', ..])
+        && digits.len() < DIGITS_MAX
+        && digits.splitn(2, |it| *it == b'.').all(is_digits)
+        && (digits == text || digits.iter().any(|it| matches!(it, b'1'..=b'9')))
+}
+
+/// The integer that a column stores for a short number. A decimal's half is rounded away from zero, a DOUBLE's to even.
+fn rounded(text: &[u8]) -> Option<i128> {
+    let is_short = text.len() < f64::DIGITS as usize;
+    let is_number = text.iter().all(|it| b"0123456789.+-eE".contains(it));
+    let text = str::from_utf8(text)
+        .ok()
+        .filter(|_| is_short && is_number)?;
+    let number = text.parse::<f64>().ok().filter(|it| it.abs() < 2e15)?;
+    Some(if text.contains(['e', 'E']) {
+        number.round_ties_even()
+    } else {
+        number.round()
+    } as i128)
+}
 
 /// Like `Literals::stored`, for SQL text that consists of one literal.
 pub fn stored_literal(literal: &[u8], options: &LexOptions, kind: ColumnKind) -> Key<'static> {

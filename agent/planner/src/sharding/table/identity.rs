@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use vt_sql::{IgnoreCase, splice::quoted};
+use vt_sql::{IgnoreCase, splice::quoted, value::is_null};
 use vt_vschema::{
     TableVindex,
     vindex::{Destination, KeyspaceId},
@@ -76,6 +76,38 @@ pub fn id<'v>(
         }
     }
     id_of(primary, &found)
+}
+
+/// Like [`condition`], for rows of the table itself, whose sharding columns may be NULL.
+pub fn of_rows(columns: &[String], deciding: &[String], rows: &[&[Vec<u8>]]) -> Vec<u8> {
+    let (mut with_null, others): (Vec<_>, Vec<_>) = rows
+        .iter()
+        .partition(|row| row.iter().any(|it| is_null(it)));
+    if with_null.is_empty() {
+        return condition(columns, deciding, rows);
+    }
+    let mut choices =
+        Vec::from_iter((!others.is_empty()).then(|| condition(columns, deciding, &others)));
+    let nulls = |row: &[Vec<u8>]| Vec::from_iter(row.iter().map(|it| is_null(it)));
+    with_null.sort_by_cached_key(|it| nulls(it));
+    for alike in with_null.chunk_by(|one, other| nulls(one) == nulls(other)) {
+        let (unset, set): (Vec<_>, Vec<_>) =
+            columns.iter().zip(alike[0]).partition(|it| is_null(it.1));
+        let values =
+            |row: &&[Vec<u8>]| Vec::from_iter(row.iter().filter(|it| !is_null(it)).cloned());
+        let values = Vec::from_iter(alike.iter().map(values));
+        let names = Vec::from_iter(set.iter().map(|it| it.0.clone()));
+        let mut choice = condition(
+            &names,
+            &[],
+            &Vec::from_iter(values.iter().map(Vec::as_slice)),
+        );
+        for (name, _) in unset {
+            choice.extend([b" AND ", &quoted(name.as_bytes())[..], b" IS NULL"].concat());
+        }
+        choices.push(choice);
+    }
+    [b"(", &choices.join(&b" OR "[..])[..], b")"].concat()
 }
 
 /// A condition that matches only the rows with these values. `deciding` lists the sharding columns.

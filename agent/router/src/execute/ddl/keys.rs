@@ -156,7 +156,7 @@ impl KeyValidator<'_, '_, '_> {
         let (facts, keys) = (inspector.columns(name).await?, inspector.keys(name).await?);
         let own = entry(self.vschema, &String::from_utf8_lossy(&changes.tables[0]));
         let is_new = |it: &&UniqueKey| {
-            it.is_plain && it.spans_shards(own) && !before.keys.unique.contains(it)
+            it.is_plain && it.spans_shards(own, &facts.columns) && !before.keys.unique.contains(it)
         };
         let unique = Vec::from_iter(keys.unique.iter().filter(is_new));
         let is_unchecked = |it: &&ForeignKey| {

@@ -249,7 +249,9 @@ impl<'a> DdlRun<'_, 'a> {
             {
                 match check {
                     UniqueCheck::Search(name, key) => {
-                        total.add(self.check_unique(facts, &name, &key).await?)
+                        let keys = self.inspector()?.keys(&facts.name).await?;
+                        let is_new = keys.unique.iter().all(|it| it.name != name);
+                        self.check_unique(facts, &name, (&key, is_new)).await?;
                     }
                     UniqueCheck::Refuse(text) => return Err(Refusal::Definition(text).into()),
                     UniqueCheck::ReplacesNull(column) => {
@@ -330,8 +332,8 @@ impl<'a> DdlRun<'_, 'a> {
         &mut self,
         facts: &TableFacts,
         name: &str,
-        key: &[KeyValue],
-    ) -> Result<Changes, Failure> {
+        (key, is_new): (&[KeyValue], bool),
+    ) -> Result<(), Failure> {
         let parts = Vec::from_iter(key.iter().map(|it| it.sql.as_str()));
         let (list, present) = (parts.join(", "), parts.join(" IS NOT NULL AND "));
         let table =
@@ -339,11 +341,10 @@ impl<'a> DdlRun<'_, 'a> {
         let sql = format!(
             "SELECT {list} FROM {table} WHERE {present} IS NOT NULL GROUP BY {list} HAVING COUNT(*) > 1 LIMIT 1"
         );
-        let names: Vec<&str> = key.iter().map(|it| it.column.name.as_str()).collect();
         let found = self.first_row(sql.as_bytes()).await;
         self.end_reads().await?;
         match found {
-            Ok(None) => Ok(Changes::default()),
+            Ok(None) => Ok(()),
             Ok(Some(row)) => {
                 let values: Vec<_> = row
                     .iter()
@@ -360,12 +361,13 @@ impl<'a> DdlRun<'_, 'a> {
                     ),
                 )))
             }
-            Err(Failure::Answer(error)) if UNCHECKABLE.contains(&error.code()) => {
-                Ok(warning(&format!(
-                    "could not check ({}) for duplicates across shards: {error}",
-                    names.join(", ")
-                )))
-            }
+            // All rows are checked against the key afterwards.
+            Err(Failure::Answer(error)) if UNCHECKABLE.contains(&error.code()) && is_new => Ok(()),
+            Err(Failure::Answer(error)) if UNCHECKABLE.contains(&error.code()) => Err(Refusal::Definition(format!(
+                "the new values of unique key {name} cannot be checked for duplicates across shards ({error}); drop the key in this \
+                 statement, and add it again in a second one"
+            ))
+            .into()),
             Err(failure) => Err(failure),
         }
     }

@@ -145,7 +145,7 @@ fn is_plain(session: &Session) -> bool {
         && !session.client.channel.numbers_packets()
         && !session.switches.has_news(&session.worker, state)
         && state.broken.is_none()
-        && state.guarded_shard().is_none()
+        && !crate::local::writes::checks_each_write(state)
         && session.postponed.is_none()
         && !has_limits(state, Traits::NONE)
         && !state.pins.has_table_locks

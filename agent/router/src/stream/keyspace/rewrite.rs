@@ -10,6 +10,7 @@ use vt_wire::binlog::xa::with_length;
 use vt_wire::binlog::{EventHeader, EventType, MAGIC};
 
 use super::column_switch::ColumnSwitch;
+use super::direct_change::DirectChanges;
 use super::granted::GrantedTables;
 use super::recent::{RecentRows, RowLoss};
 use super::reference_tables::ReferenceTables;
@@ -45,12 +46,17 @@ struct Transaction {
     tables: ChosenTables,
     has_rows: bool,
     is_copy: bool,
+    has_own_rows: bool,
+    /// The places in `held` of each SAVEPOINT and ROLLBACK TO.
+    savepoints: Vec<usize>,
+    rolls_back: bool,
 }
 
 pub struct Rewriter {
     keyspace: String,
     pub reference_tables: ReferenceTables,
     pub granted: GrantedTables,
+    pub direct_changes: DirectChanges,
     /// The recently written rows. Tracked only while the keyspace is on several replica sets.
     pub recent: Option<RecentRows>,
     /// The first format description of any source, and whether it announces checksums.
@@ -73,6 +79,7 @@ impl Rewriter {
             keyspace: keyspace.to_owned(),
             reference_tables: ReferenceTables::default(),
             granted: GrantedTables::default(),
+            direct_changes: DirectChanges::default(),
             recent: None,
             format: None,
             server_id: 0,
@@ -190,7 +197,7 @@ impl Rewriter {
     pub fn take(&mut self, found: &Event<'_>, event: &[u8], feed: &mut Feed) -> Result<(), Stop> {
         let events = match found {
             Event::Table { schema, table } => {
-                return self.take_table(schema, table, event).map_err(unreadable);
+                return self.take_table(schema, table, event);
             }
             Event::Statement { schemas, text } => {
                 // DDL may remove remembered rows. Skip a workflow's internal renames, which leave rows in their shards.
@@ -199,7 +206,16 @@ impl Rewriter {
                 {
                     recent.take_statement(schemas, text);
                 }
-                Vec::from_iter(self.statement(schemas, text, event)?)
+                if Mark::of(text).is_none() && !CONTROL_WORDS.iter().any(|it| text.starts_with(it))
+                {
+                    self.direct_changes.take_statement(schemas, text);
+                }
+                let own = self.statement(schemas, text, event)?;
+                if own.is_some() && SAVEPOINT_WORDS.iter().any(|it| text.starts_with(it)) {
+                    self.open.savepoints.push(self.open.held.len());
+                    self.open.rolls_back |= text.starts_with(b"ROLLBACK");
+                }
+                Vec::from_iter(own)
             }
             Event::Inside => self.rows(event)?,
             _ => Vec::new(),
@@ -213,7 +229,7 @@ impl Rewriter {
         Ok(())
     }
 
-    fn take_table(&mut self, schema: &[u8], table: &[u8], map: &[u8]) -> Result<(), Malformed> {
+    fn take_table(&mut self, schema: &[u8], table: &[u8], map: &[u8]) -> Result<(), Stop> {
         // Recognize a workflow's transaction by its first row, which is always in the workflow's own schema.
         self.open.is_copy |= !self.open.has_rows && schema.starts_with(SCHEMA_PREFIX.as_bytes());
         let Some(is_first) = self.is_first_shard(schema) else {
@@ -225,15 +241,16 @@ impl Rewriter {
         {
             return Ok(());
         }
-        let map = with_table(
-            map,
-            (self.keyspace.as_bytes(), table),
-            self.open.has_checksums,
-        )?;
+        if !self.open.is_copy {
+            self.direct_changes.check_rows(schema, table)?;
+        }
+        let name = (self.keyspace.as_bytes(), table);
+        let map = with_table(map, name, self.open.has_checksums).map_err(unreadable)?;
         if let Some(recent) = &mut self.recent {
             recent.take_table((schema, table), &map, self.open.has_checksums);
         }
-        self.open.tables.choose(map)
+        self.open.has_own_rows = true;
+        self.open.tables.choose(map).map_err(unreadable)
     }
 
     fn rows(&mut self, event: &[u8]) -> Result<Vec<Vec<u8>>, Stop> {
@@ -362,6 +379,15 @@ impl Rewriter {
     pub fn end(&mut self, feed: &mut Feed) -> Result<(), Malformed> {
         let (open, sums) = (&mut self.open.held, self.open.has_checksums);
         if !self.open.is_sent_in_part {
+            // Their names may be those of another keyspace, and only a rollback of own rows needs them.
+            if !(self.open.has_own_rows && self.open.rolls_back) {
+                let mut places = 0..;
+                open.retain(|_| {
+                    places
+                        .next()
+                        .is_some_and(|it| self.open.savepoints.binary_search(&it).is_err())
+                });
+            }
             if let [gtid] = &open[..] {
                 open.extend(["BEGIN", "COMMIT"].map(|it| statement_event(gtid, "", it, sums)));
             }

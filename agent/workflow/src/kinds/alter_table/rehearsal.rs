@@ -67,16 +67,17 @@ impl Rehearsal<'_> {
             .await
     }
 
-    /// Fails if MySQL's own ALTER TABLE would break a foreign key. The replicas of a stream would run that.
-    async fn check_renames(&self, session: &mut Session, change: &TableChange) -> Result<()> {
+    /// Fails if replicas would compute other values, or if MySQL's own ALTER TABLE, which those of a stream run, would break a
+    /// foreign key.
+    async fn check_divergence(&self, session: &mut Session, change: &TableChange) -> Result<()> {
         let found = Divergence::find(&change.statement(""), &LexOptions::default());
-        for divergence in found.iter().filter(|it| it.breaks_foreign_key()) {
+        for divergence in found.iter().filter(|it| it.applies_online()) {
             let queries = divergence.table_queries(self.copies.home);
             let all = joined(
                 queries.iter().map(|it| format!("({it}) IS NOT NULL")),
                 " AND ",
             );
-            if session.number(&format!("SELECT {all}")).await? > 0 {
+            if queries.is_empty() || session.number(&format!("SELECT {all}")).await? > 0 {
                 return Err(Error::Stop(divergence.refusal()));
             }
         }
@@ -84,7 +85,7 @@ impl Rehearsal<'_> {
     }
 
     pub async fn run(&mut self, session: &mut Session, change: &TableChange) -> Result<Method> {
-        self.check_renames(session, change).await?;
+        self.check_divergence(session, change).await?;
         self.empty_schema(session).await?;
         let ties = self
             .copies

@@ -1,5 +1,5 @@
-//! Finds data that would be inconsistent if one replica set were restored to an earlier time. It only warns, because
-//! the other replica sets may be restored next.
+//! Finds data that would be inconsistent if one replica set were restored to an earlier time. The operator may
+//! accept that, because the other replica sets can be restored next.
 
 use std::collections::BTreeSet;
 

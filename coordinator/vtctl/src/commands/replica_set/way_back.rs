@@ -216,6 +216,8 @@ fn replication_statements(
 ) -> Vec<String> {
     let mut all = vec![
         "SET PERSIST event_scheduler = OFF".to_owned(),
+        // Tablets accept a function without DETERMINISTIC, which would otherwise stop the replication.
+        "SET PERSIST log_bin_trust_function_creators = ON".to_owned(),
         "SET PERSIST super_read_only = ON".to_owned(),
         "STOP REPLICA".to_owned(),
     ];

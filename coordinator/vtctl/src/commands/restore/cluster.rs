@@ -107,6 +107,7 @@ pub async fn run(it: Arguments, global: &Global) -> anyhow::Result<()> {
             what: Some(What::ReplicaSet(name.clone())),
             replace: false,
             accept_loss: it.accept_loss,
+            accept_partial_keyspaces: true,
         };
         if let Some(begun) = set
             .restores

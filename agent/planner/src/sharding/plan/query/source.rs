@@ -171,6 +171,17 @@ impl QueryBuilder<'_> {
         self.text(self.locks.within(sql, tree.span(node)).bytes)
     }
 
+    /// Adds these columns of the client's statement to its select list `list`, wherever that is appended.
+    pub fn select_too(&mut self, list: NodeId, columns: &[NodeId]) -> &mut Self {
+        let Source { sql, tree, .. } = self.source;
+        for (at, column) in columns.iter().enumerate() {
+            let alias = format!(" AS `vt read {at}`");
+            let item = [b", ", tree.span(*column).of(sql), alias.as_bytes()].concat();
+            self.locks.insert(tree.span(list).end, item);
+        }
+        self
+    }
+
     /// Appends the locking clause of an UPDATE or DELETE: exclusive for the changed tables, and shared for the others.
     pub fn locks_of_write(&mut self) -> &mut Self {
         let source = self.source;

@@ -9,9 +9,9 @@ use crate::sharding::context::Statement;
 use crate::sharding::plan::encoding::is_short;
 use crate::sharding::plan::shipment::Shipment;
 use crate::sharding::select::columns::ColumnResolver;
-use crate::sharding::select::instants::Instant;
 use crate::sharding::select::needed_columns::needed;
 use crate::sharding::select::scan::{Scan, shards_by_set};
+use crate::sharding::select::shard_columns;
 use crate::sharding::table::RoutedTable;
 use crate::sharding::table::reduction::KnownRows;
 
@@ -42,7 +42,7 @@ pub fn columns<'a>(
         || rows > ROWS_MAX
         || !pays
         || Scan::of(statement, table).locks()
-        || !Instant::of_table(&resolver, table.id).is_empty()
+        || !shard_columns::of_table(&resolver, table).is_ok_and(|it| it.is_empty())
     {
         return Vec::new();
     }

@@ -12,6 +12,8 @@ pub struct Directives {
     pub query_timeout_ms: Option<u64>,
     /// Lets the statement run on all shards even if scatter queries are forbidden.
     pub allow_scatter: bool,
+    /// Lets the statement use the score of MATCH, although each shard ranks by its own rows.
+    pub allow_shard_scores: bool,
     /// If a shard fails, a SELECT returns the rows of the other shards.
     pub scatter_errors_as_warnings: bool,
     /// Each shard commits independently.
@@ -68,6 +70,7 @@ impl Directives {
         let name = name.to_ascii_uppercase();
         let flag = match name.as_str() {
             "ALLOW_SCATTER" => &mut self.allow_scatter,
+            "ALLOW_SHARD_SCORES" => &mut self.allow_shard_scores,
             "SCATTER_ERRORS_AS_WARNINGS" => &mut self.scatter_errors_as_warnings,
             "MULTI_SHARD_AUTOCOMMIT" => &mut self.multi_shard_autocommit,
             "IGNORE_MAX_MEMORY_ROWS" => &mut self.ignore_max_memory_rows,

@@ -1,0 +1,76 @@
+//! Stored values that a table computes from a TIMESTAMP. A replica computes them again, in the last time zone that the
+//! binary log has named, which can be that of any other session.
+
+use std::collections::BTreeSet;
+
+use super::clause::Action;
+use super::item::ItemKind;
+use super::statement::DdlStatement;
+use super::words::Words;
+use crate::token::TokenKind;
+
+/// With this word in a statement, its author declares that all sessions of the server use one zone.
+pub const ONE_TIME_ZONE: &str = "vitrail_one_time_zone";
+
+/// The names, in lower case, whose local time the statement's stored expressions would read if they were TIMESTAMPs.
+pub(super) fn names_in_stored_expressions(statement: &DdlStatement<'_>) -> BTreeSet<String> {
+    let all = statement.words();
+    if all
+        .positions()
+        .any(|at| all.lowercase(at).contains(ONE_TIME_ZONE))
+    {
+        return BTreeSet::new();
+    }
+    let (mut columns, mut expressions, mut indexed) = (Vec::new(), Vec::new(), BTreeSet::new());
+    for clause in &statement.clauses {
+        match &clause.action {
+            Action::Redefine(_, column) => columns.push((&**column, all.within(clause.span))),
+            Action::Add(items) => {
+                for item in items {
+                    match &item.kind {
+                        ItemKind::Column(column) => columns.push((column, all.within(item.span))),
+                        ItemKind::Index { parts, .. } => {
+                            indexed.extend(parts.iter().flatten().map(|it| it.column.clone()));
+                            let entries = all.within(item.span).list();
+                            expressions
+                                .extend(entries.into_iter().filter(|it| it.symbol(0) == b'('));
+                        }
+                        _ => {}
+                    }
+                }
+            }
+            _ => {}
+        }
+    }
+    for (column, words) in columns.into_iter().filter(|it| it.0.is_generated) {
+        let outer = |wanted| words.outermost().find(|at| words.is(*at, wanted));
+        let is_stored = outer("STORED").is_some()
+            || column.is_key
+            || indexed.contains(&column.name.lowercase());
+        expressions.extend(
+            outer("AS")
+                .filter(|_| is_stored)
+                .map(|at| words.part(at + 1..words.after(at + 1))),
+        );
+    }
+    let each = expressions.into_iter();
+    each.flat_map(|words| {
+        words
+            .positions()
+            .filter(move |at| reads_local_time(words, *at))
+            .map(move |at| words.lowercase(at))
+    })
+    .collect()
+}
+
+fn reads_local_time(words: Words<'_>, at: usize) -> bool {
+    let is_argument =
+        words.is_any(at.wrapping_sub(2), "ISNULL UNIX_TIMESTAMP") && words.symbol(at + 1) == b')';
+    matches!(
+        words.items[at].kind,
+        TokenKind::Word | TokenKind::QuotedName
+    ) && words.symbol(at + 1) != b'('
+        && !words.is_any(at + 1, "IS AT")
+        && !words.is(at + 1, "TIME")
+        && !is_argument
+}
