@@ -119,6 +119,7 @@ pub async fn end_as_on_one_server(cluster: &LocalCluster) -> Result<()> {
     run(&mut scene().await?.other, TABLES).await?;
     scene().await?.is_overtaken().await?;
     scene().await?.waits_for_a_new_child().await?;
+    scene().await?.keeps_a_parent_that_gets_a_child().await?;
     scene().await?.upserts_a_row_that_comes_back().await?;
     scene().await?.loses_a_connection(false).await?;
     scene().await?.loses_a_connection(true).await?;
@@ -244,6 +245,24 @@ impl Scene {
             "{updated:?}, {committed:?}"
         );
         expect(&mut self.other, "SELECT SUM(n) FROM job", moved).await
+    }
+
+    /// The child arrives in a shard that the subquery has already read.
+    async fn keeps_a_parent_that_gets_a_child(&mut self) -> Result<()> {
+        let rows = "DELETE FROM board; INSERT INTO board VALUES (1, 1, 0), (4, 1, 0); INSERT INTO card VALUES (4, 4)";
+        run(
+            &mut self.holder,
+            &format!("{rows}; BEGIN; SELECT * FROM card WHERE id = 4 FOR UPDATE"),
+        )
+        .await?;
+        let meanwhile = async {
+            self.watchers.see_wait_for("card").await?;
+            run(&mut self.holder, "INSERT INTO card VALUES (11, 1); COMMIT").await
+        };
+        let delete = "DELETE FROM board WHERE NOT EXISTS (SELECT 1 FROM card FORCE INDEX (PRIMARY) WHERE card.board = board.id)";
+        tokio::try_join!(run(&mut self.waiter, delete), meanwhile)?;
+        expect(&mut self.other, "SELECT COUNT(*) FROM card", 2).await?;
+        run(&mut self.other, "DELETE FROM board").await
     }
 
     /// Only its locks on gaps keep a row from moving to a shard that the statement has already searched.

@@ -65,6 +65,14 @@ impl Scan {
     pub fn without(&self, key: u32) -> String {
         format!(" AND {}.{} + 0 <> {key}", self.table.name, self.table.key())
     }
+
+    /// The same for the rows with this key that are yet to get their ids. Such a table has several rows with one key.
+    pub fn without_later(&self, key: u32, last_id: i64) -> String {
+        format!(
+            " AND ({0}.k + 0 <> {key} OR {0}.id + 0 <= {last_id})",
+            self.table.name
+        )
+    }
 }
 
 impl Step {

@@ -198,15 +198,16 @@ impl<'a> Search<'a> {
             let mut sql = step.sql.clone();
             for scan in step.scans.iter().rev() {
                 let matching = play.stage.matching(scan).await?;
-                let passed = self
-                    .leeway
-                    .passed
-                    .iter()
-                    .filter(|it| !matching.contains(it));
-                sql.insert_str(
-                    scan.end,
-                    &String::from_iter(passed.map(|it| scan.without(*it))),
-                );
+                let last_id = play.stage.last_generated_id(scan).await?;
+                let passed =
+                    self.leeway
+                        .passed
+                        .iter()
+                        .filter_map(|key| match matching.contains(key) {
+                            true => Some(scan.without_later(*key, last_id?)),
+                            false => Some(scan.without(*key)),
+                        });
+                sql.insert_str(scan.end, &String::from_iter(passed));
             }
             texts.insert(at, Some(sql));
         }

@@ -103,6 +103,21 @@ impl Stage {
         Ok(keys)
     }
 
+    /// The highest id in the scan's table, committed or not, if the server generates them.
+    pub async fn last_generated_id(&mut self, scan: &Scan) -> Result<Option<i64>> {
+        if !scan.table.is_numbered() {
+            return Ok(None);
+        }
+        let path = scan.table.path().replace(OFFICE, &self.office);
+        self.onlooker
+            .query_drop("SET TRANSACTION ISOLATION LEVEL READ UNCOMMITTED")
+            .await?;
+        Ok(self
+            .onlooker
+            .query_first(format!("SELECT IFNULL(MAX(id), 0) FROM {path}"))
+            .await?)
+    }
+
     /// The sorted rows of each table.
     pub async fn rows(&mut self, tables: &[Table]) -> Result<Vec<Vec<Cells>>> {
         let mut all = Vec::new();

@@ -100,7 +100,17 @@ async fn with_leeway(
         reasons.push((Likeness::OtherKey, Leeway::default()));
     }
     let texts = with_fewer_locks(schedule, (routed, plain));
-    if !texts.is_empty() {
+    // A step without key checks does not cascade either, so each is also tried alone.
+    let alone = texts
+        .clone()
+        .into_iter()
+        .filter(|_| texts.len() > 1)
+        .map(|it| BTreeMap::from([it]));
+    for texts in [texts.clone()]
+        .into_iter()
+        .chain(alone)
+        .filter(|it| !it.is_empty())
+    {
         reasons.push((
             Likeness::FewerLocks,
             Leeway {
