@@ -68,6 +68,8 @@ pub struct Modes {
     pub zero_is_a_value: bool,
     /// PAD_CHAR_TO_FULL_LENGTH: a CHAR value is read with its trailing spaces.
     pub pads_chars: bool,
+    /// ALLOW_INVALID_DATES or TIME_TRUNCATE_FRACTIONAL: a string may stand for another time.
+    pub has_own_dates: bool,
 }
 
 impl Modes {
@@ -82,6 +84,7 @@ impl Modes {
             pipes_as_concat: has(b"PIPES_AS_CONCAT") || has(b"ANSI"),
             high_not_precedence: has(b"HIGH_NOT_PRECEDENCE"),
             zero_is_a_value: has(b"NO_AUTO_VALUE_ON_ZERO"),
+            has_own_dates: has(b"ALLOW_INVALID_DATES") || has(b"TIME_TRUNCATE_FRACTIONAL"),
             pads_chars: has(b"PAD_CHAR_TO_FULL_LENGTH"),
         }
     }

@@ -3,6 +3,7 @@
 
 use vt_interpreter::values_of;
 use vt_planner::sharding::Refusal;
+use vt_planner::sharding::with_names_of_parameters;
 use vt_sql::{Kind, LexOptions, Lexer, TokenKind};
 
 use super::alter::watches_alter;
@@ -166,7 +167,8 @@ impl NamedStatements<'_, '_> {
             )
             .into());
         }
-        let sql = statement.sql.clone();
+        let named = with_names_of_parameters(&statement.sql, &options, state.modes());
+        let sql = named.unwrap_or_else(|| statement.sql.clone());
         let spans = |text, kind| {
             Vec::from_iter(
                 Lexer::new(text, &options)

@@ -88,7 +88,7 @@ impl Divergence {
     /// The session variables that change the values of expressions and are not in the binary log, each with the text by
     /// which MySQL shows such an expression.
     pub const EXPRESSION_SETTINGS: [(&'static str, &'static str); 3] = [
-        ("div_precision_increment", "/"),
+        ("div_precision_increment", " / "),
         ("default_week_format", "week("),
         ("block_encryption_mode", "aes_"),
     ];
@@ -498,6 +498,8 @@ mod tests {
                 true,
             ),
             ("UNIQUE KEY daily (id, (DATE(at)))", true),
+            ("h INT AS (HOUR(at)), kept INT AS (h) STORED", true),
+            ("gone INT AS (at <=> NULL) STORED", false),
             ("day DATE AS (DATE(at)), KEY (at)", false),
             ("day DATE AS (DATE(due)) STORED", false),
             ("live INT AS (IF(at IS NULL, 1, NULL)) STORED UNIQUE", false),

@@ -42,30 +42,38 @@ pub(super) fn names_in_stored_expressions(statement: &DdlStatement<'_>) -> BTree
             _ => {}
         }
     }
-    for (column, words) in columns.into_iter().filter(|it| it.0.is_generated) {
+    let mut read = BTreeSet::from_iter(expressions.into_iter().flat_map(local_times));
+    // A generated column can read only earlier ones.
+    for (column, words) in columns.into_iter().rev().filter(|it| it.0.is_generated) {
         let outer = |wanted| words.outermost().find(|at| words.is(*at, wanted));
-        let is_stored = outer("STORED").is_some()
+        let name = column.name.lowercase();
+        let is_kept = outer("STORED").is_some()
             || column.is_key
-            || indexed.contains(&column.name.lowercase());
-        expressions.extend(
-            outer("AS")
-                .filter(|_| is_stored)
-                .map(|at| words.part(at + 1..words.after(at + 1))),
-        );
+            || indexed.contains(&name)
+            || read.contains(&name);
+        if let Some(at) = outer("AS").filter(|_| is_kept) {
+            read.extend(local_times(words.part(at + 1..words.after(at + 1))));
+        }
     }
-    let each = expressions.into_iter();
-    each.flat_map(|words| {
-        words
-            .positions()
-            .filter(move |at| reads_local_time(words, *at))
-            .map(move |at| words.lowercase(at))
-    })
-    .collect()
+    read
+}
+
+fn local_times(words: Words<'_>) -> Vec<String> {
+    let places = words.positions().filter(|at| reads_local_time(words, *at));
+    places.map(|at| words.lowercase(at)).collect()
 }
 
 fn reads_local_time(words: Words<'_>, at: usize) -> bool {
     let is_argument =
         words.is_any(at.wrapping_sub(2), "ISNULL UNIX_TIMESTAMP") && words.symbol(at + 1) == b')';
+    let operator = words
+        .rest(at + 1)
+        .items
+        .iter()
+        .take_while(|it| it.kind != TokenKind::Word)
+        .count();
+    let is_test_for_null = words.is(at + 1 + operator, "NULL")
+        && words.part(at + 1..at + 1 + operator).span().of(words.sql) == b"<=>";
     matches!(
         words.items[at].kind,
         TokenKind::Word | TokenKind::QuotedName
@@ -73,4 +81,5 @@ fn reads_local_time(words: Words<'_>, at: usize) -> bool {
         && !words.is_any(at + 1, "IS AT")
         && !words.is(at + 1, "TIME")
         && !is_argument
+        && !is_test_for_null
 }

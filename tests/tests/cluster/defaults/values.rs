@@ -13,6 +13,9 @@ const SAME: &[&str] = &[
     "SET sql_mode = DEFAULT",
     "SELECT founded, YEAR(founded), CONCAT(founded) FROM town ORDER BY id",
     "SELECT zip, CONCAT('D-', zip), DEFAULT(zip) + 0 FROM town WHERE zip LIKE '0%' ORDER BY id",
+    "SELECT IFNULL(zip, 'none'), IF(zip, zip, '-'), CAST(zip AS JSON), CAST(zip AS CHAR) FROM town ORDER BY id",
+    "SELECT id, founded FROM town WHERE founded BETWEEN '1980-02-01' AND '1999-02-31'",
+    "SELECT founded, @@sql_mode FROM town WHERE FALSE OR id > 9",
     "SELECT id FROM town WHERE zip <> DEFAULT(zip)",
     "INSERT INTO town (id, zip) SELECT id, pages FROM book ON DUPLICATE KEY UPDATE zip = book.pages + 1",
     "SELECT id, zip FROM town ORDER BY id",
@@ -40,6 +43,8 @@ const SAME: &[&str] = &[
     "INSERT INTO tag VALUES (1, 'fix'), (4, 'Fix')",
     "SELECT id FROM tag WHERE name = 'Fix'",
     "UPDATE town SET founded = NULL",
+    "INSERT INTO tag (id) SELECT id FROM author ON DUPLICATE KEY UPDATE tag.name = author.name",
+    "SELECT * FROM tag ORDER BY id",
 ];
 
 pub async fn are_those_of_one_server(whole: &mut Conn, split: &mut Conn) -> Result<()> {
@@ -94,6 +99,9 @@ async fn refusals(whole: &mut Conn, split: &mut Conn) -> Result<()> {
             expect(conn, sql, error).await?;
         }
     }
+    let upsert =
+        "INSERT INTO town (id) SELECT id FROM tag ON DUPLICATE KEY UPDATE zip = (tag.name = 'FIX')";
+    expect(split, upsert, Some(1235)).await?;
     let join = "SELECT COUNT(*) FROM town a JOIN town b ON a.seen = b.seen";
     expect(split, join, Some(1235)).await?;
     expect(split, "SELECT COUNT(*) FROM town GROUP BY seen", Some(1235)).await?;

@@ -11,6 +11,8 @@ use vt_sql::{
 
 use super::constants::with_clock;
 use super::pass::{PassOutcome::Unchanged, PassResult, planned, rewritten};
+use crate::sharding::catalog::column::Column;
+use crate::sharding::context::Statement;
 use crate::sharding::dml::enum_errors;
 use crate::sharding::dml::insert::Insert;
 use crate::sharding::dml::insert_batches::Batches;
@@ -19,6 +21,7 @@ use crate::sharding::plan::query::{Item, Query};
 use crate::sharding::plan::{Answer, Route, StepKind, WriteStep};
 use crate::sharding::refusal::{Refusal, construct};
 use crate::sharding::table::reads_snapshot;
+use vt_sql::syntax::Operator;
 
 /// Replaces NOW() in INSERT .. SELECT by a literal, or each shard and each batch would use a different time.
 pub fn clock(insert: &Insert<'_, '_>) -> PassResult {
@@ -158,7 +161,8 @@ fn row_by_row(insert: &Insert<'_, '_>, query: NodeId, columns: &[NodeId]) -> Pas
     };
     let names = target_columns(insert);
     let targets = names.iter().map(|it| insert.table.column(statement, it));
-    let targets = targets.chain(columns.iter().map(|_| None));
+    let assigned = Vec::from_iter(columns.iter().map(|it| assigned_column(insert, *it)));
+    let targets = targets.chain(assigned.iter().copied());
     let items = targets.map(|it| Item::Computed(it.cloned())).collect();
     let mut source = statement.source().query();
     let source = source.select_too(list, columns).node(query);
@@ -167,6 +171,23 @@ fn row_by_row(insert: &Insert<'_, '_>, query: NodeId, columns: &[NodeId]) -> Pas
     let (rows, values): (Vec<_>, Vec<_>) = rows.iter().map(|it| it.split_at(names.len())).unzip();
     if !rows.is_empty() {
         check_values(insert, query, &names, &rows)?;
+    }
+    // A literal has neither the collation nor the type of its column. Only a number computes alike without them.
+    for (place, column) in columns
+        .iter()
+        .enumerate()
+        .filter(|it| assigned[it.0].is_none())
+    {
+        let is_number =
+            |it: &[u8]| it == b"NULL" || it.iter().all(|it| b"0123456789.+-e".contains(it));
+        if !is_computed_as_number(statement, *column)
+            || !values.iter().all(|it| is_number(&it[place]))
+        {
+            return construct(format!(
+                "ON DUPLICATE KEY UPDATE that computes with {}, a column of the INSERT's SELECT, other than as a number; use VALUES(column)",
+                String::from_utf8_lossy(statement.text(*column))
+            ));
+        }
     }
     let steps = rows.iter().zip(values).map(|(row, values)| {
         let mut splices = as_values(insert, query, &[row]);
@@ -179,6 +200,40 @@ fn row_by_row(insert: &Insert<'_, '_>, query: NodeId, columns: &[NodeId]) -> Pas
         )
     });
     planned(Route::Steps(steps.collect()))
+}
+
+/// The column to which ON DUPLICATE KEY UPDATE assigns this value as it is.
+fn assigned_column<'a>(insert: &Insert<'_, 'a>, value: NodeId) -> Option<&'a Column> {
+    let (statement, tree) = (insert.statement, insert.statement.tree);
+    let mut assignments = tree
+        .descendants(tree.root())
+        .filter(|it| tree.kind(*it) == NodeKind::Assignment);
+    let assignment =
+        assignments.find(|it| tree.children(*it).nth(1).map(|it| tree.bare(it)) == Some(value))?;
+    let name = tree.children(tree.children(assignment).next()?).last()?;
+    insert
+        .table
+        .column(statement, &tree.span(name).name_of(statement.sql))
+}
+
+/// Whether no function around the column could read it as a string, which a FLOAT or a ZEROFILL prints in its own way.
+fn is_computed_as_number(statement: &Statement<'_>, column: NodeId) -> bool {
+    const OF_NUMBERS: [&str; 7] = [
+        "ABS", "COALESCE", "GREATEST", "IF", "IFNULL", "LEAST", "ROUND",
+    ];
+    let tree = statement.tree;
+    let mut around = tree
+        .descendants(tree.root())
+        .filter(|it| tree.descendants(*it).any(|it| it == column));
+    around.all(|node| match (tree.kind(node), tree.children(node).next()) {
+        (NodeKind::Call { .. }, Some(name)) => OF_NUMBERS
+            .iter()
+            .any(|it| it.as_bytes().eq_ignore_ascii_case(statement.text(name))),
+        (kind, _) => !matches!(
+            kind,
+            NodeKind::Like { .. } | NodeKind::Regexp { .. } | NodeKind::Operator(Operator::Concat)
+        ),
+    })
 }
 
 /// The columns of the query that ON DUPLICATE KEY UPDATE reads.

@@ -79,9 +79,12 @@ fn stored_dates(statement: &Statement<'_>, all: &[RoutedTable<'_>]) -> Option<St
         && statement.names.blocks.len() == 1
         && !statement.catalog.is_inner_query()
         && !statement.modes.pads_chars
+        && !statement.modes.has_own_dates
+        && !statement.options.no_backslash_escapes
+        && !statement.sql.windows(2).any(|it| it == b"@@")
         && !tree.descendants(tree.root()).any(depends_on_mode)
         && all.iter().any(reads_dates);
-    applies.then(|| "SET_VAR(sql_mode = 'ALLOW_INVALID_DATES')".to_owned())
+    applies.then(|| "SET_VAR(sql_mode = 'NO_ENGINE_SUBSTITUTION')".to_owned())
 }
 
 /// Bounds MySQL's search for the order of a large join. Unions have no keys, by which it would discard most orders early.
