@@ -70,6 +70,10 @@ fn a_dead_primary_is_published_at_once_and_lag_only_periodically() {
     stage.reports(2);
     let news = published(&mut stage);
     assert!(!news[0].snapshot.replica_sets[0].replicas[1].healthy);
+    stage.report(1).differing_tables = vec!["`shop`.`item`".to_owned()];
+    stage.reports(1);
+    let news = published(&mut stage);
+    assert!(!news[0].snapshot.replica_sets[0].replicas[0].serves_reads());
     stage.exit(0);
     stage.reports(0);
     let after = published(&mut stage);

@@ -199,14 +199,13 @@ impl<'a> Search<'a> {
             for scan in step.scans.iter().rev() {
                 let matching = play.stage.matching(scan).await?;
                 let last_id = play.stage.last_generated_id(scan).await?;
-                let passed =
-                    self.leeway
-                        .passed
-                        .iter()
-                        .filter_map(|key| match matching.contains(key) {
-                            true => Some(scan.without_later(*key, last_id?)),
-                            false => Some(scan.without(*key)),
-                        });
+                let passed = self.leeway.passed.iter().filter_map(|key| {
+                    if matching.contains(key) {
+                        Some(scan.without_later(*key, last_id?))
+                    } else {
+                        Some(scan.without(*key))
+                    }
+                });
                 sql.insert_str(scan.end, &String::from_iter(passed));
             }
             texts.insert(at, Some(sql));

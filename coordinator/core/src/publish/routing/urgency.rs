@@ -36,7 +36,10 @@ pub(super) fn urgency(old: Option<&ReplicaSetRoute>, new: Option<&ReplicaSetRout
     let pairs = old.replicas.iter().zip(&new.replicas);
     let each = pairs.map(|(old, new)| {
         let same = old.alias == new.alias && old.kind == new.kind && old.mysql == new.mysql;
-        if !same || (old.healthy && !new.healthy) {
+        if !same
+            || (old.healthy && !new.healthy)
+            || old.has_differing_rows != new.has_differing_rows
+        {
             Urgency::Now
         } else if old.healthy != new.healthy || lag_step(old.lag_ms) != lag_step(new.lag_ms) {
             Urgency::Soon
