@@ -108,12 +108,13 @@ impl Program {
             .skip(2)
             .filter(|it| it.starts_with(b"CREATE "));
         // In that mode a backslash is an ordinary character, and the body is read in the usual one.
-        let text = texts
-            .next()
-            .map(|it| match mode.contains("NO_BACKSLASH_ESCAPES") {
-                true => Vec::from_iter(it.iter().copied().filter(|it| *it != b'\\')),
-                false => it.clone(),
-            });
+        let text = texts.next().map(|it| {
+            if mode.contains("NO_BACKSLASH_ESCAPES") {
+                Vec::from_iter(it.iter().copied().filter(|it| *it != b'\\'))
+            } else {
+                it.clone()
+            }
+        });
         let shown = text.and_then(|it| Self::of(&DdlStatement::parse(&it, &LexOptions::default())));
         self.body = shown.map_or_else(|| UNKNOWN_BODY.to_vec(), |it| it.body);
     }

@@ -52,7 +52,7 @@ pub async fn answer(
     if !user.is_some_and(|it| it.rights_in(&name).allow(Needs::DDL.rights)) {
         Admission::new(executor.worker, executor.state).check_rights(
             Needs::EVERYWHERE,
-            &[name.clone()],
+            std::slice::from_ref(&name),
             sql,
         )?;
     }

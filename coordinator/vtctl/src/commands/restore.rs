@@ -165,14 +165,20 @@ struct RestoreSummary {
     restores: Vec<Restore>,
 }
 
+impl Command {
+    fn accepts_partial_keyspaces(&self) -> bool {
+        matches!(
+            self,
+            Self::ReplicaSet {
+                accept_partial_keyspaces: true,
+                ..
+            }
+        )
+    }
+}
+
 pub async fn run(command: Command, global: &Global) -> anyhow::Result<()> {
-    let accept_partial_keyspaces = matches!(
-        command,
-        Command::ReplicaSet {
-            accept_partial_keyspaces: true,
-            ..
-        }
-    );
+    let accept_partial_keyspaces = command.accepts_partial_keyspaces();
     let target = |what, replace, accept_loss| RestoreTarget {
         what: Some(what),
         replace,

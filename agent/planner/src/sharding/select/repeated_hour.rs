@@ -32,7 +32,7 @@ pub fn check(statement: &Statement<'_>, all: &[RoutedTable<'_>]) -> Result<(), R
             let source = derived.source(statement, all)?;
             Some((source.table, source.stored(statement, all)?))
         })?;
-        Some((routed(all, table)?, column)).filter(|_| column.form == Form::Timestamp)
+        (column.form == Form::Timestamp).then_some((routed(all, table)?, column))
     };
     let mut columns = all.iter().flat_map(|it| it.columns(statement));
     if !columns.any(|it| it.form == Form::Timestamp) {
