@@ -72,6 +72,8 @@ fn main() -> Result<(), Box<dyn Error>> {
     fs::write(out.join("vitrail.v1.bin"), descriptors.encode_to_vec())?;
     let rpc = env::var_os("CARGO_FEATURE_RPC").is_some();
     with_serde(tonic_prost_build::configure())
+        // A retry of a request must have the same checksum.
+        .btree_map(".vitrail.v1.ApplyVschemaRequest.tables")
         .build_client(rpc)
         .build_server(rpc)
         .codec_path("crate::codec::Codec")

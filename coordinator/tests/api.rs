@@ -370,6 +370,10 @@ async fn writes_are_applied_once_and_reach_routers() {
         .into_inner()
         .revision;
     assert_eq!(made, again);
+    let mut reusing = create("1");
+    reusing.name = "other".to_owned();
+    let reused = admin.create_keyspace(reusing).await.unwrap_err();
+    assert_eq!(reused.code(), Code::InvalidArgument, "{reused}");
     let other = admin.create_keyspace(create("2")).await.unwrap_err();
     assert_eq!(other.code(), Code::AlreadyExists, "{other}");
 

@@ -153,6 +153,8 @@ pub fn column_sums_query(databases: &[String]) -> String {
 pub enum Followed {
     /// The old server is read-only at this position, and the tablet has applied everything.
     Level(String),
+    /// Like `Level`, but the old server lacks `super_read_only`, so privileged users can still write there.
+    LevelForNow(String),
     /// The tablet is not ready yet. The text says what it is waiting for.
     Waits(String),
 }

@@ -55,6 +55,7 @@ pub struct Foreign {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct OldServer {
     pub read_only: bool,
+    pub super_read_only: bool,
     /// Whether the old server is itself a replica, and so receives writes despite `read_only`.
     pub replicates: bool,
     pub position: Position,

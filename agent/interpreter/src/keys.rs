@@ -1,6 +1,6 @@
 //! Runs the check of a unique key that spans shards.
 
-use vt_planner::sharding::{KeyValues, Refusal, UniqueCheck, UniqueSearch};
+use vt_planner::sharding::{KeyIds, KeyValues, Refusal, UniqueCheck, UniqueSearch};
 
 use crate::literals::rows_of;
 use crate::servers::{ERRORS_OF_WAITING, Lookups, Row, Servers};
@@ -12,10 +12,21 @@ pub async fn check_unique<S: Servers>(
     servers: &mut S,
     check: &UniqueCheck,
 ) -> Result<(), S::Error> {
+    let are_generated = check.is_for_late_ids();
+    if are_generated && !servers.is_late_with_ids() {
+        return Ok(());
+    }
     let (search, mut stored) = (&check.search, Vec::new());
     for (shard, query) in &check.queries {
         let rows = rows_of(servers, query).await?.into_iter();
         stored.extend(rows.map(|it| (*shard, it)));
+    }
+    if let Some(KeyIds::Given(sequence, at)) = &check.ids {
+        let ids = check.rows.iter().chain(&stored);
+        let ids = ids.filter_map(|it| str::from_utf8(&it.1[*at]).ok()?.parse::<u64>().ok());
+        if let Some((first, last)) = ids.clone().min().zip(ids.max()) {
+            servers.await_generated(sequence, first..=last).await?;
+        }
     }
     let given = check
         .rows
@@ -40,6 +51,8 @@ pub async fn check_unique<S: Servers>(
         }
         if let Some(row) = first_duplicate(servers, search, rows, " FOR SHARE").await? {
             let refusal = match (check.is_upsert, are_computed) {
+                // The next attempt gets other ids.
+                _ if are_generated => Refusal::Overtaken,
                 (true, true) => Refusal::ComputedConflict,
                 // The planner has looked for this row, so it is new.
                 (true, false) => Refusal::Overtaken,

@@ -1,5 +1,7 @@
 //! What the interpreter needs from the MySQL servers of a cluster, within one client's session.
 
+use std::ops::RangeInclusive;
+
 use vt_planner::sharding::{
     Answers, Catalog, Column, Details, Estimate, Fetch, Keys, Leftovers, MovingRows, Part, Plan,
     Refusal, ResultColumn, Sequence, Shard,
@@ -132,6 +134,20 @@ pub trait Servers {
 
     /// Takes `count` consecutive numbers from a sequence, and returns the first.
     async fn next_numbers(&mut self, sequence: &Sequence, count: u64) -> Result<u64, Self::Error>;
+
+    /// Whether the statement has had its generated ids for longer than `await_generated` waits.
+    fn is_late_with_ids(&self) -> bool {
+        false
+    }
+
+    /// Waits until each INSERT that has got one of these ids from the sequence has stored it, or is late.
+    async fn await_generated(
+        &mut self,
+        _sequence: &Sequence,
+        _ids: RangeInclusive<u64>,
+    ) -> Result<(), Self::Error> {
+        Ok(())
+    }
 
     /// Raises a sequence above `id`, so that [`Catalog::is_past`] is true for it.
     async fn raise_sequence(

@@ -45,6 +45,7 @@ use vt_sql::{LexOptions, syntax::Modes};
 use self::context::with_context;
 
 pub use self::sql::select_item::with_names_of_parameters;
+pub use catalog::column::may_change_offset;
 pub use catalog::column::{Column, ColumnKind};
 pub use catalog::details::{Details, NEUTRAL_SCHEMA, Trigger, View};
 pub use catalog::keys::{ForeignKey, Keys, UniqueKey};
@@ -60,7 +61,7 @@ pub use passes::variables::{variable_values, variables_query};
 pub use plan::answer_key::answer_key;
 pub use plan::entries::{Entries, Leftovers};
 pub use plan::key_steps::{
-    Cascade, ChildPages, KeyValues, SkippableRow, UniqueCheck, UniqueSearch,
+    Cascade, ChildPages, KeyIds, KeyValues, SkippableRow, UniqueCheck, UniqueSearch,
 };
 pub use plan::merged::{Merged, Page, ShortPage};
 pub use plan::moves::MovingRows;
@@ -75,7 +76,6 @@ pub use prepare::shape;
 pub use refusal::Refusal;
 pub use rules::Rules;
 pub use scatter_template::ScatterTemplate;
-pub use select::repeated_hour::MAY_CHANGE_OFFSET;
 pub use select::vindex_query::{ShardRange, VindexQuery};
 pub use template::{Skeleton, Template};
 

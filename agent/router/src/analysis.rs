@@ -34,6 +34,8 @@ pub struct Analysis {
     pub visibility: Visibility,
     /// Whether it changes `collation_connection` implicitly, as SET NAMES does.
     pub hides_collation: bool,
+    /// Whether it has a `SET timestamp`.
+    pub sets_clock: bool,
     pub schemas: Vec<String>,
     pub ends_transaction: Option<TransactionEnd>,
     /// Whether the text contains LOAD DATA LOCAL.
@@ -68,6 +70,7 @@ pub fn analyse_classified(
         untracked: untracked(&first),
         visibility: visibility(&first, sql),
         hides_collation: hides_collation(&first),
+        sets_clock: false,
         schemas: prepared.schemas,
         ends_transaction: end_of(plan),
         uploads: uploads(&first),
@@ -108,6 +111,7 @@ pub fn analyse_classified(
             analysis.prepares_variable |= prepared.variable;
         }
     }
+    analysis.sets_clock = is_clock_fixed.is_some();
     if is_clock_fixed == Some(true) {
         analysis.untracked = analysis.untracked.max(Untracked::Clock);
     }
@@ -129,7 +133,7 @@ impl Analysis {
     /// set its own list of tracked variables, and is pinned to its connection for that.
     #[must_use]
     pub fn asks_for_reports(&self, chooses: bool) -> bool {
-        self.untracked == Untracked::Reports || (self.hides_collation && !chooses)
+        self.untracked >= Untracked::Clock || (self.hides_collation && !chooses)
     }
 
     #[must_use]

@@ -194,6 +194,7 @@ impl CatalogCache {
             is_explained: false,
             id_spacing: IdSpacing::NONE,
             is_strict: true,
+            has_fixed_offset: None,
             variables_set: None,
             temporary_tables: Vec::new(),
             table_user: None,
@@ -484,6 +485,7 @@ pub struct StatementCatalog<K = Rc<CachedKeyspace>, T = OwnThread> {
     pub is_explained: bool,
     pub id_spacing: IdSpacing,
     pub is_strict: bool,
+    pub has_fixed_offset: Option<bool>,
     pub variables_set: Option<usize>,
     pub temporary_tables: Vec<Arc<TemporaryTable>>,
     /// Set if the session's user has rights on single tables.

@@ -119,6 +119,8 @@ pub struct Context {
     keeps_transaction: bool,
     /// The generated ids, for use by the statements that the write's steps run.
     new_ids: Option<Arc<NewIds>>,
+    /// The time by which the newest generated ids must be stored, to need no check.
+    ids_due: Option<Instant>,
     /// Whether LOCK TABLES has run, so that UNLOCK TABLES must commit.
     has_dump_locks: bool,
     /// The queries that planning has sent, and the rows fetched from one server for another.

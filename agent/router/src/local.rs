@@ -18,6 +18,7 @@ mod migrations;
 mod moved_timestamps;
 pub mod named_statements;
 pub mod processes;
+mod programs;
 pub mod recording;
 mod reply;
 pub mod status;

@@ -196,6 +196,15 @@ impl Rewriter<'_> {
         let text = text.map_err(RouterError::OverShards)?;
         if let Some(text) = &text {
             *analysis = self.analyse_rewritten(text)?;
+        }
+        // The planner asks whether the servers take another spelling for the same table.
+        let is_misspelled = || {
+            let (rules, own) = (&ready.rules, state.database_name());
+            !rules
+                .misspelled(sql, &state.common.lex, state.modes(), own)
+                .is_empty()
+        };
+        if text.is_some() || is_misspelled() {
             analysis.is_planned = is_query(&analysis.first.kind);
         }
         Ok(text)

@@ -117,6 +117,8 @@ impl Settings {
             // these.
             let _ = writeln!(text, "loose_{key}={value}");
         }
+        // At its start, mysqld would purge files that are not archived yet. The agent sets the real value afterwards.
+        text.push_str("binlog_expire_logs_seconds=0\n");
         for (key, value) in owned {
             let _ = writeln!(text, "{key}={value}");
         }
@@ -132,7 +134,6 @@ impl Settings {
             ("max_prepared_stmt_count", "65536"),
             // A host that was cut off must not be blocked because of its own failed connection attempts.
             ("max_connect_errors", "1000000"),
-            ("binlog_expire_logs_seconds", BINLOG_EXPIRE_S),
             // Stream clients read column names and the members of ENUM and SET from the binary log.
             ("binlog_row_metadata", "FULL"),
             // On the primary, many commits share one fsync. An applier with fewer workers than there are writers falls

@@ -185,7 +185,8 @@ async fn ask(follow: &Follow) -> anyhow::Result<OldServer> {
     let options = options(&follow.source, (&follow.user, &follow.password.0));
     let mut conn =
         Conn::new(options.ssl_opts(follow.tls.then(|| super::source::tls(None)))).await?;
-    let read_only: Option<bool> = conn.query_first("SELECT @@global.read_only").await?;
+    let modes = conn.query_first("SELECT @@global.read_only, @@global.super_read_only");
+    let (read_only, super_read_only) = modes.await?.unwrap_or_default();
     let channels = either(&mut conn, CHANNEL_QUERIES).await?;
     let applies = |row: &Row| {
         let state = text(row, "Replica_SQL_Running").or_else(|| text(row, "Slave_SQL_Running"));
@@ -204,7 +205,8 @@ async fn ask(follow: &Follow) -> anyhow::Result<OldServer> {
         _ => Position::Gtids(text(log, "Executed_Gtid_Set").unwrap_or_default().parse()?),
     };
     Ok(OldServer {
-        read_only: read_only == Some(true),
+        read_only,
+        super_read_only,
         replicates: channels.iter().any(applies),
         position,
     })

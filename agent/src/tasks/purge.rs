@@ -5,7 +5,11 @@ use std::{path::PathBuf, time::Duration};
 
 use anyhow::Context as _;
 use mysql_async::Row;
-use tokio::{sync::watch, task::spawn_blocking, time::sleep};
+use tokio::{
+    sync::watch,
+    task::spawn_blocking,
+    time::{sleep, timeout},
+};
 use vt_agent_core::tasks::{OldestLog, Purge, is_short_of_space, purge};
 use vt_proto::gtid::GtidSet;
 
@@ -31,24 +35,22 @@ impl Purger {
     /// Purges periodically, and reports through `says` whether the disk is short of space.
     pub(super) async fn run(self, says: watch::Sender<bool>) {
         let mut orders = self.archived.subscribe();
-        while orders.wait_for(Option::is_some).await.is_ok() {
-            loop {
-                let archived = orders.borrow().clone();
-                match self.round(archived.as_ref(), &says).await {
-                    Ok(()) if archived.is_none() => break,
-                    Ok(()) => {}
-                    // A failed purge is just retried: mysqld may be down, or a clone may hold the backup lock.
-                    Err(error) => {
-                        tracing::debug!(%error, "cannot purge binary logs now; will retry")
-                    }
-                }
+        loop {
+            // The wait comes first, so that the agent has learnt by then whether there is an archive.
+            if orders.borrow().is_some() {
                 sleep(PERIOD).await;
+            } else {
+                drop(timeout(PERIOD, orders.wait_for(Option::is_some)).await);
             }
-            says.send_replace(false);
+            let archived = orders.borrow().clone();
+            // A failed purge is just retried: mysqld may be down, or a clone may hold the backup lock.
+            if let Err(error) = self.round(archived.as_ref(), &says).await {
+                tracing::debug!(%error, "cannot purge binary logs now; will retry");
+            }
         }
     }
 
-    /// Purges once. Without an archive, it turns mysqld's own expiry back on.
+    /// Purges once. Without an archive, it turns on mysqld's own expiry.
     async fn round(
         &self,
         archived: Option<&GtidSet>,
@@ -60,6 +62,7 @@ impl Purger {
         conn.execute(&format!("SET GLOBAL binlog_expire_logs_seconds = {own_s}"))
             .await?;
         let Some(archived) = archived else {
+            says.send_replace(false);
             return Ok(());
         };
         let logs: Vec<Row> = conn.rows("SHOW BINARY LOGS").await?;

@@ -162,6 +162,7 @@ impl Reach {
                     StepKind::Statement(sql) | StepKind::Lookup(sql) => {
                         self.plan(&sql, sharded, depth + 1)?
                     }
+                    StepKind::Unique(check) if check.is_for_late_ids() => continue,
                     StepKind::Unique(_) => self.shards.extend(0..sharded.tables.cluster.shards),
                     _ => continue,
                 }

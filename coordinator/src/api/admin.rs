@@ -202,7 +202,11 @@ impl wire::admin_server::Admin for Admin {
             if request.forget {
                 core.leader_view(now).forget_following(&set, id)
             } else {
-                core.leader_view(now).open_following(&set, id)
+                let leader = core.leader_view(now);
+                if !request.accept_read_only {
+                    leader.require_super_read_only(&set)?;
+                }
+                leader.open_following(&set, id)
             }
         };
         let written = self.write(request.request_id, make).await?;

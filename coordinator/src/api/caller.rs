@@ -2,7 +2,7 @@
 
 use std::{
     net::IpAddr,
-    sync::{Arc, Mutex, PoisonError},
+    sync::{Arc, Mutex, OnceLock, PoisonError},
 };
 
 use tonic::Request;
@@ -30,6 +30,8 @@ pub struct Call {
     pub user: Option<UserName>,
     /// The request id and the record that the request is about, set once the request has been read.
     noted: Mutex<(String, String)>,
+    /// The checksum of the request, once that has been read.
+    pub checksum: OnceLock<u32>,
 }
 
 impl Call {
@@ -40,6 +42,7 @@ impl Call {
             reason: None,
             user: None,
             noted: Mutex::default(),
+            checksum: OnceLock::new(),
         }
     }
 
@@ -103,11 +106,22 @@ pub async fn within<T>(call: Arc<Call>, serving: impl Future<Output = T>) -> T {
     CALL.scope(call, serving).await
 }
 
+/// Whether somebody has chosen the id, and so may use it for two requests. vtctl draws its ids at random.
+fn is_chosen(request_id: &str) -> bool {
+    !request_id.is_empty() && !request_id.starts_with("vtctl-")
+}
+
 /// Unwraps a request, and records its id and subject for the audit log.
-pub fn take<T: Subject>(request: Request<T>) -> T {
+pub fn take<T: Subject + prost::Message>(request: Request<T>) -> T {
     let message = request.into_inner();
     // There is no current call when a test uses a service directly.
-    let _ = CALL.try_with(|call| call.note(message.request_id().to_owned(), message.subject()));
+    let _ = CALL.try_with(|call| {
+        call.note(message.request_id().to_owned(), message.subject());
+        if is_chosen(message.request_id()) {
+            let bytes = [call.method.as_bytes(), &message.encode_to_vec()].concat();
+            call.checksum.get_or_init(|| crc32fast::hash(&bytes));
+        }
+    });
     message
 }
 

@@ -1,5 +1,7 @@
 //! The admin API for the routers' users. It accepts password hashes and never returns them.
 
+use std::collections::BTreeSet;
+
 use tonic::{Response, Status};
 use vt_coordinator_core::{
     Core,
@@ -71,10 +73,22 @@ pub(super) async fn create(
         statements_per_second_max: request.statements_per_second_max,
         certificate: parse_unless_empty("certificate", &request.certificate).map_err(invalid)?,
     };
+    let places = user.grants.keys().filter_map(|it| it.keyspace());
+    let keyspaces = BTreeSet::from_iter(places.cloned());
     let make = move |core: &Core, id: &str, now: Now| {
         intent::create_user(core.state(), user.clone(), id, now)
     };
-    answer(write(node, request.request_id, CONFLICTS_MAX, make).await?)
+    let mut response = answer(write(node, request.request_id, CONFLICTS_MAX, make).await?)?;
+    let unknown = node.read(false, move |core, _| {
+        let unknown = keyspaces
+            .iter()
+            .filter(|it| !core.state().keyspaces.contains_key(*it));
+        Vec::from_iter(unknown.map(|it| {
+            format!("there is no keyspace {it} yet; the rights apply once it is created")
+        }))
+    });
+    response.get_mut().warnings = unknown.await.unwrap_or_default();
+    Ok(response)
 }
 
 pub(super) async fn change(

@@ -21,8 +21,13 @@ pub(super) async fn change(
 ) -> Result<wire::ChangeWayBackResponse, Status> {
     let set: ReplicaSetName = error::field("replica_set", &request.replica_set)?;
     let (name, action) = (set.clone(), request.action());
-    let make =
-        move |core: &Core, id: &str, now| core.leader_view(now).change_way_back(&name, action, id);
+    let make = move |core: &Core, id: &str, now| {
+        let leader = core.leader_view(now);
+        if action == wire::WayBackAction::Open && !request.accept_read_only {
+            leader.require_super_read_only(&name)?;
+        }
+        leader.change_way_back(&name, action, id)
+    };
     let written = write(node, request.request_id, CONFLICTS_MAX, make).await?;
     let mut response = wire::ChangeWayBackResponse {
         revision: answer(written)?.into_inner().revision,

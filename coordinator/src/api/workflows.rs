@@ -278,6 +278,7 @@ impl Workflows {
         request_id: &str,
         keyspace: &KeyspaceName,
     ) -> Result<Option<u64>, Status> {
+        super::write::claim(&self.node, request_id).await?;
         let (request_id, keyspace) = (request_id.to_owned(), keyspace.clone());
         self.read(move |core, _| {
             let is_done = core

@@ -62,6 +62,7 @@ where
         let message = format!("the request id is {excess} bytes too long");
         return Err(Status::invalid_argument(message));
     }
+    claim(node, &request_id).await?;
     let mut conflict = None;
     for number in 0..attempts {
         let attempt = Attempt {
@@ -94,6 +95,38 @@ where
         || Status::aborted(message),
         |refusal| error::of_refusal(&refusal),
     ))
+}
+
+/// Refuses a request whose id belongs to another, which would otherwise be reported as done. The group remembers the
+/// checksum of a request as the id of a second one, which changes nothing.
+pub(super) async fn claim(node: &Handle, request_id: &str) -> Result<(), Status> {
+    let Some(checksum) = current().and_then(|it| it.checksum.get().copied()) else {
+        return Ok(());
+    };
+    let prefix = format!("checksum-{:08x}-", crc32fast::hash(request_id.as_bytes()));
+    let (id, own) = (request_id.to_owned(), format!("{prefix}{checksum:08x}"));
+    let attempt = Attempt {
+        request_id: own.clone(),
+        named: true,
+        confirmed: true,
+    };
+    let is_taken = move |core: &Core, _: &NodeStatus| {
+        let known = &core.state().requests;
+        known.get(&id).is_some()
+            && known.get(&own).is_none()
+            && known.iter().any(|it| it.0.starts_with(&prefix))
+    };
+    if node.read(false, is_taken).await.map_err(error::of_read)? {
+        let message =
+            format!("the request id {request_id} belongs to another request: use a new one");
+        return Err(Status::invalid_argument(message));
+    }
+    let nothing = |_: &Core, _: &str, _| {
+        Err(Refusal::Invalid {
+            reason: "this id only stores a checksum".to_owned(),
+        })
+    };
+    propose(node, attempt, nothing).await.map(drop)
 }
 
 /// The plan for a write, and the outcome of its command if that was proposed to the log.

@@ -59,6 +59,8 @@ pub struct Client {
     patience: Option<Duration>,
     /// The number of consecutive members that rejected our certificate, or whose certificate we rejected.
     distrust: usize,
+    /// Whether a coordinator has taken the request, but not answered in time.
+    was_slow: bool,
     /// The member that answered last, and the connection to it.
     connected: Option<(String, Channel)>,
     /// Which of `addresses` is tried next.
@@ -84,6 +86,7 @@ impl Client {
             timeout,
             patience: None,
             distrust: 0,
+            was_slow: false,
             connected: None,
             next: 0,
         }
@@ -142,6 +145,11 @@ impl Client {
         let mut service = S::on(channel.clone());
         // The small extra time lets the member's own deadline error arrive.
         let answer = tokio::time::timeout(limit + BACKOFF_MIN, send(&mut service, request)).await;
+        self.was_slow = match &answer {
+            Ok(Ok(_)) => false,
+            Ok(Err(status)) => matches!(status.code(), Code::DeadlineExceeded | Code::Cancelled),
+            Err(_) => true,
+        };
         match answer {
             Ok(Ok(answer)) => {
                 self.connected = Some((address, channel));
@@ -183,6 +191,14 @@ impl Client {
     fn unreachable(&self, why: &str) -> Failure {
         let seconds = self.timeout.as_secs_f32();
         let members = self.addresses.join(", ");
+        if self.was_slow {
+            let message = format!(
+                "the coordinators {members} did not finish the request within {seconds} s: {why}"
+            );
+            return Failure::new(Kind::Unreachable, message).next(
+                "they may be waiting for a host that is down, which `vtctl status` would show; or raise --timeout",
+            );
+        }
         let message =
             format!("found no leader among the coordinators {members} within {seconds} s: {why}");
         Failure::new(Kind::Unreachable, message).next(

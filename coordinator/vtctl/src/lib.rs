@@ -55,9 +55,9 @@ pub fn main() -> ExitCode {
         return report(&local::process::detach(&words[2..]));
     }
     let vitess = vitess::parse(&words);
-    let hint = vitess::command_word(&words).and_then(|word| synonyms::here(word.to_str()?));
-    if let Some(ours) = hint.filter(|_| vitess.is_none()) {
-        output::note(&format!("in Vitrail, use: vtctl {ours}"));
+    let hint = vitess::command_word(&words).and_then(|word| synonyms::hint(word.to_str()?));
+    if let Some(hint) = hint.filter(|_| vitess.is_none()) {
+        output::note(&hint);
         return ExitCode::from(failure::Kind::Usage.exit_code());
     }
     let work = async {

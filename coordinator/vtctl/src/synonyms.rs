@@ -35,9 +35,32 @@ const SYNONYMS: [(&str, &str); 20] = [
     ("end-downtime end-maintenance", "host undrain HOST"),
 ];
 
+/// Vitess' commands that have no equivalent, and what comes nearest.
+const LACKING: [(&str, &str); 2] = [
+    (
+        "Materialize",
+        "fill the table with INSERT ... SELECT, or from a stream of the binary log",
+    ),
+    (
+        "Migrate Mount",
+        "`vtctl replica-set create` follows an outside server, and `vtctl keyspace import` loads a dump",
+    ),
+];
+
+/// What to tell somebody who has typed another system's command.
+pub fn hint(word: &str) -> Option<String> {
+    let lacking = || Some(format!("Vitrail has no {word}: {}", find(&LACKING, word)?));
+    let ours = here(word).map(|it| format!("in Vitrail, use: vtctl {it}"));
+    ours.or_else(lacking)
+}
+
 /// The vtctl arguments that are equivalent to another system's command.
-pub fn here(word: &str) -> Option<&'static str> {
-    let found = SYNONYMS
+fn here(word: &str) -> Option<&'static str> {
+    find(&SYNONYMS, word)
+}
+
+fn find(all: &[(&str, &'static str)], word: &str) -> Option<&'static str> {
+    let found = all
         .iter()
         .find(|(theirs, _)| theirs.split(' ').any(|it| it.eq_ignore_ascii_case(word)));
     found.map(|(_, ours)| *ours)
@@ -56,11 +79,12 @@ mod tests {
             Cli::try_parse_from(format!("vtctl {ours}").split(' ')).unwrap();
         }
         for command in crate::command().get_subcommands() {
-            assert_eq!(here(command.get_name()), None, "a synonym hides it");
+            assert_eq!(hint(command.get_name()), None, "a synonym hides it");
         }
         assert_eq!(
             here("plannedreparentshard"),
             Some("replica-set switchover SET")
         );
+        assert!(hint("Materialize").is_some_and(|it| it.contains("INSERT ... SELECT")));
     }
 }

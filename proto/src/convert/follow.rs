@@ -66,16 +66,21 @@ impl TryFrom<wire::DumpPosition> for Position {
 
 impl Field<wire::Followed> for Followed {
     fn into_wire(self) -> wire::Followed {
-        let is_level = matches!(self, Self::Level(_));
-        let (Self::Level(text) | Self::Waits(text)) = self;
-        wire::Followed { is_level, text }
+        let is_level = !matches!(self, Self::Waits(_));
+        let admits_privileged = matches!(self, Self::LevelForNow(_));
+        let (Self::Level(text) | Self::LevelForNow(text) | Self::Waits(text)) = self;
+        wire::Followed {
+            is_level,
+            text,
+            admits_privileged,
+        }
     }
 
     fn from_wire(_: &str, followed: wire::Followed) -> Result<Self, ConvertError> {
-        let progress = if followed.is_level {
-            Self::Level
-        } else {
-            Self::Waits
+        let progress = match (followed.is_level, followed.admits_privileged) {
+            (false, _) => Self::Waits,
+            (true, false) => Self::Level,
+            (true, true) => Self::LevelForNow,
         };
         Ok(progress(followed.text))
     }

@@ -20,6 +20,7 @@ const VSCHEMA: &str = r#"{"sharded": true, "vindexes": {"hash": {"type": "hash"}
     "land": {"type": "reference"},
     "account": {"column_vindexes": [{"column": "email", "name": "xxhash"}]},
     "sale": {"column_vindexes": [{"column": "buyer", "name": "hash"}]},
+    "sample": {"column_vindexes": [{"column": "id", "name": "hash"}]},
     "tag": {"column_vindexes": [{"column": "id", "name": "hash"}]},
     "town": {"column_vindexes": [{"column": "id", "name": "hash"}]},
     "visit": {"column_vindexes": [{"column": "id", "name": "hash"}]},

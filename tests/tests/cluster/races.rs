@@ -23,6 +23,7 @@ const TABLES: &str = "CREATE TABLE team (id INT PRIMARY KEY, n INT); \
     CREATE TABLE badge (id INT PRIMARY KEY, code INT UNIQUE, land INT, n INT, FOREIGN KEY (land) REFERENCES land (id)); \
     CREATE TABLE purse (id INT PRIMARY KEY, n INT); \
     CREATE TABLE job (id INT, n TINYINT, line INT, PRIMARY KEY (id, line)); \
+    CREATE TABLE ticket (number INT AUTO_INCREMENT PRIMARY KEY, id INT); \
     CREATE VIEW total AS SELECT SUM(n) AS n FROM purse; \
     INSERT INTO team VALUES (1, 0), (3, 0); INSERT INTO purse VALUES (1, 100), (3, 100)";
 const TRANSFER: &str = "UPDATE purse SET n = n + IF(id = 1, -10, 10) WHERE id IN (1, 3)";
@@ -109,7 +110,10 @@ async fn end_holder_of_jobs(server: &mut Conn) -> Result<()> {
 pub async fn end_as_on_one_server(cluster: &LocalCluster) -> Result<()> {
     let entry =
         |name| format!(r#""{name}": {{"column_vindexes": [{{"column": "id", "name": "hash"}}]}}"#);
-    let tables = ["team", "board", "card", "guest", "purse", "job", "badge"].map(entry);
+    let tables = [
+        "team", "board", "card", "guest", "purse", "job", "badge", "ticket",
+    ]
+    .map(entry);
     let vschema = format!(
         r#"{{"sharded": true, "vindexes": {{"hash": {{"type": "hash"}}}}, "tables": {{"land": {{"type": "reference"}}, {}}}}}"#,
         tables.join(", ")
@@ -121,6 +125,14 @@ pub async fn end_as_on_one_server(cluster: &LocalCluster) -> Result<()> {
     scene().await?.waits_for_a_new_child().await?;
     scene().await?.keeps_a_parent_that_gets_a_child().await?;
     scene().await?.upserts_a_row_that_comes_back().await?;
+    for begin in ["DO 0", "BEGIN"] {
+        for taking in [
+            "INSERT INTO ticket VALUES (?, 4)",
+            "UPDATE ticket SET number = ? WHERE id = 4",
+        ] {
+            scene().await?.loses_its_id(begin, taking).await?;
+        }
+    }
     scene().await?.loses_a_connection(false).await?;
     scene().await?.loses_a_connection(true).await?;
     for begin in ["DO 0", "BEGIN"] {
@@ -211,6 +223,24 @@ impl Scene {
             tokio::try_join!(run(&mut self.waiter, &upsert), restoring)?;
         }
         expect(&mut self.other, "SELECT SUM(n) FROM badge", 2).await
+    }
+
+    /// An INSERT has got its id and waits for a lock. Meanwhile the statement `taking` stores that id in another shard.
+    async fn loses_its_id(&mut self, begin: &str, taking: &str) -> Result<()> {
+        let rows = "TRUNCATE ticket; INSERT INTO ticket (id) VALUES (4); INSERT INTO ticket (id) VALUES (1)";
+        run(&mut self.other, rows).await?;
+        let hold = "BEGIN; SELECT 1 FROM ticket WHERE id = 1 FOR UPDATE";
+        run(&mut self.holder, hold).await?;
+        let meanwhile = async {
+            self.watchers.see_wait_for("ticket").await?;
+            run(&mut self.other, &taking.replace('?', "3")).await?;
+            run(&mut self.holder, "COMMIT").await
+        };
+        let insert = format!("{begin}; INSERT INTO ticket (id) VALUES (1); COMMIT");
+        tokio::try_join!(run(&mut self.waiter, &insert), meanwhile)?;
+        let doubled = "SELECT COUNT(*) - COUNT(DISTINCT number) FROM ticket";
+        expect(&mut self.other, doubled, 0).await?;
+        expect(&mut self.other, "SELECT SUM(id = 1) FROM ticket", 2).await
     }
 
     /// Stores a job on each replica set, and locks that of the second.

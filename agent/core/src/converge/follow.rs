@@ -201,6 +201,8 @@ pub(crate) fn progress(
         )
     } else if !applied.has_reached(&old.position) {
         waits("the last transactions of the old server are being applied")
+    } else if !old.super_read_only {
+        Some(Followed::LevelForNow(old.position.to_string()))
     } else {
         Some(Followed::Level(old.position.to_string()))
     }

@@ -58,6 +58,8 @@ pub struct Subject {
     pub is_open: bool,
     /// Whether it has a condition on the schema that cannot be analysed, and may name one of the session's server.
     pub may_be_partial: bool,
+    /// The expressions without columns, such as `@db`, that its conditions compare with a schema's name.
+    pub computed: Vec<Span>,
     /// If it reads nothing but SCHEMATA: the text before and after the table's name, and whether that has an
     /// alias.
     pub around_schemata: Option<([Vec<u8>; 2], bool)>,
@@ -126,6 +128,7 @@ impl Subject {
             schemas: reader.all_of(reader.conditions(None).into_iter()),
             is_open,
             may_be_partial: is_open && is_tolerated,
+            computed: nodes().flat_map(|it| reader.computed(it)).collect(),
             around_schemata: schemata.filter(|_| tables.len() == 1),
             is_portable,
             sql: edits.apply(sql).bytes,
@@ -196,6 +199,36 @@ impl Conditions<'_> {
             ) if is_known(left) && is_known(right) => false,
             _ => children.iter().any(|it| self.is_unread(*it)),
         }
+    }
+
+    /// The operands of a comparison with a schema's name that have one value, which only the server knows.
+    fn computed(&self, id: NodeId) -> Vec<Span> {
+        let tree = self.tree;
+        let compares = matches!(
+            tree.kind(id),
+            NodeKind::Operator(Operator::Equal | Operator::NullSafeEqual)
+                | NodeKind::In { negated: false }
+                | NodeKind::Like { negated: false }
+        );
+        if !compares || !tree.children(id).any(|it| self.names_schema(it)) {
+            return Vec::new();
+        }
+        let operands = tree.children(id).flat_map(|it| match tree.kind(it) {
+            NodeKind::List => tree.children(it).collect(),
+            _ => vec![it],
+        });
+        let varies = |it| {
+            matches!(
+                tree.kind(it),
+                NodeKind::Column
+                    | NodeKind::Parameter
+                    | NodeKind::From
+                    | NodeKind::Operator(Operator::Assign)
+            )
+        };
+        let operands =
+            operands.filter(|it| self.value(*it).is_none() && !tree.descendants(*it).any(varies));
+        operands.map(|it| tree.span(it)).collect()
     }
 
     /// Builds the matcher for a string compared with `column`, ignoring case if that is inside LOWER, UPPER or COLLATE.

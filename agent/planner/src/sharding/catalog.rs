@@ -101,6 +101,11 @@ pub trait Catalog {
         true
     }
 
+    /// Whether the zone that the session has set has a fixed offset. `None` if it has the server's default zone.
+    fn has_fixed_offset(&self) -> Option<bool> {
+        None
+    }
+
     /// The replica set whose server keeps the session's user variables. None: the session has none.
     fn variables_set(&self) -> Option<usize> {
         None

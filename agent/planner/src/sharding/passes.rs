@@ -18,6 +18,7 @@ mod lock_first;
 mod lookup_writes;
 mod move_rows;
 pub mod pass;
+mod printed_numbers;
 mod query;
 mod reference_locks;
 mod reference_tables;
@@ -30,7 +31,6 @@ mod update_delete;
 pub mod variables;
 mod views;
 mod vindex_table;
-mod zerofill;
 
 use self::pass::PassFunction::{Change, Insert, Query, Tables, Text, Values};
 use self::pass::PassOption::{NotAfter, Once, Optional, Outermost};
@@ -58,12 +58,14 @@ pub const PASSES: &[Pass] = &[
     pass("queue_comments", Query(skip_locked::version_comments)),
     pass("skip_locked", Query(skip_locked::run)).with(&[Once]),
     pass("named_locks", Query(query::named_locks)),
-    pass("zerofill", Query(zerofill::run)),
+    pass("printed_numbers", Query(printed_numbers::run)).with(&[Once]),
+    pass("repeated_hour", Query(query::repeated_hour)),
     pass("constants", Query(constants::run)),
     pass("automatic_keys", Query(query::automatic_keys)),
     pass("found_rows", Query(found_rows::run)),
     pass("exists", Query(exists::run)),
     pass("lists", Query(query::lists)),
+    pass("stored_dates", Query(query::stored_dates)),
     pass("stream", Query(stream::run)),
     pass("stars", Query(stars::of_query)),
     pass("reduce", Query(query::reduce)),

@@ -10,7 +10,7 @@ use super::catalog::Catalog;
 use super::context::{Statement, inspect};
 use super::plan::{Answers, Plan};
 use super::route;
-use super::select::hints::may_have_zero_part;
+use super::select::stored_dates::may_have_zero_part;
 use super::template::Skeleton;
 
 /// Passes that are known to copy the literals of WHERE without looking at their values.

@@ -19,6 +19,7 @@ pub mod repeated_hour;
 pub mod scan;
 mod shard_columns;
 pub mod short_page;
+pub mod stored_dates;
 pub mod target;
 mod text_search;
 pub mod transfer;

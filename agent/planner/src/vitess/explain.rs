@@ -74,6 +74,9 @@ fn route(sql: &[u8], plan: &Plan, sets: &dyn Fn(usize) -> String) -> Operator {
                 StepKind::Lookup(sql) => asking("LookupAhead", sql),
                 StepKind::Leave(it) => asking("DeleteAfterCommit", it.vindex.as_bytes()),
                 StepKind::TakeOver { old: it, .. } => asking("TakeOver", it.vindex.as_bytes()),
+                StepKind::Unique(it) if it.is_for_late_ids() => {
+                    asking("CheckIdsIfLate", it.search.key.as_bytes())
+                }
                 StepKind::Unique(it) => asking("CheckUniqueKey", it.search.key.as_bytes()),
                 StepKind::Moved(it) => asking("CountMoveAtCommit", &it.table),
                 StepKind::Copies(parts) => Operator {

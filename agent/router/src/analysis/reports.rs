@@ -7,7 +7,7 @@
 use vt_sql::{Assignment, Kind, LexOptions, Lexer, Scope, Span, TokenKind, statements};
 
 use crate::error::RouterError;
-use crate::pool::settings::Untracked;
+use crate::pool::settings::{CLOCK, Untracked};
 
 /// The variables that are always tracked, because the router needs them to parse SQL.
 const READ_BY: [&str; 2] = ["sql_mode", "character_set_client"];
@@ -43,12 +43,28 @@ pub fn keep_reports(sql: &[u8], options: &LexOptions) -> Result<Vec<u8>, RouterE
             out.extend_from_slice(COLLATION);
             from = behind;
         }
-        for it in assignments.iter().filter(is_choice) {
+        let computes_clock = |it: &&Assignment| {
+            let value = it.value.of(sql);
+            it.scope == Scope::Session
+                && it.name == CLOCK
+                && !value.iter().all(|it| b"0123456789.".contains(it))
+                && !value.eq_ignore_ascii_case(b"DEFAULT")
+        };
+        for it in assignments
+            .iter()
+            .filter(|it| is_choice(it) || computes_clock(it))
+        {
             if !is_closed(sql, it.value, options) {
                 return Err(RouterError::UnknownReports);
             }
             out.extend_from_slice(&sql[from..it.value.start]);
-            put_choice(&mut out, it.value.of(sql));
+            if is_choice(&it) {
+                put_choice(&mut out, it.value.of(sql));
+            } else {
+                // The server would report a 0 as the present time, and the session's other connections would stop there.
+                // It refuses 0.5.
+                out.extend([b"IFNULL(NULLIF((", it.value.of(sql), b"), 0), 0.5)"].concat());
+            }
             from = it.value.end;
         }
     }

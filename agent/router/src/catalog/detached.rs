@@ -140,6 +140,7 @@ impl StatementCatalog {
             is_explained: self.is_explained,
             id_spacing: self.id_spacing,
             is_strict: self.is_strict,
+            has_fixed_offset: self.has_fixed_offset,
             variables_set: self.variables_set,
         }
     }

@@ -115,6 +115,10 @@ impl<K: Defines, T: Thread> Catalog for StatementCatalog<K, T> {
         !self.skips_key_checks
     }
 
+    fn has_fixed_offset(&self) -> Option<bool> {
+        self.has_fixed_offset
+    }
+
     fn is_strict(&self) -> bool {
         self.is_strict
     }

@@ -48,6 +48,7 @@ enum Stage {
 struct Circumstances {
     dialect: (LexOptions, Modes),
     collation: Cow<'static, str>,
+    has_fixed_offset: Option<bool>,
     switches: [bool; 7],
 }
 
@@ -96,6 +97,7 @@ impl StatementCatalog {
         self.left_out.is_empty().then(|| Circumstances {
             dialect: (state.common.lex, state.modes()),
             collation: self.collation.clone(),
+            has_fixed_offset: self.has_fixed_offset,
             switches: [
                 self.own.is_some(),
                 self.has_usual_precision,

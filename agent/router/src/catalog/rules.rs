@@ -15,7 +15,7 @@ pub struct Cache(RefCell<Option<(Arc<RoutingSnapshot>, Rc<CompiledRules>)>>);
 
 pub struct CompiledRules {
     pub rules: Rules,
-    /// The names that rules redirect: table name to keyspaces. An empty keyspace is for sessions without a database.
+    /// The names that rules redirect: table name in lower case to keyspaces. An empty keyspace is for sessions without a database.
     redirected: BTreeMap<Vec<u8>, BTreeSet<String>>,
 }
 
@@ -41,7 +41,7 @@ impl CompiledRules {
         let mut redirected = BTreeMap::<_, BTreeSet<_>>::new();
         let mut note = |table: &str, keyspace: Option<String>| {
             redirected
-                .entry(table.as_bytes().to_vec())
+                .entry(table.to_ascii_lowercase().into_bytes())
                 .or_default()
                 .insert(keyspace.unwrap_or_default());
         };
@@ -98,7 +98,7 @@ impl CompiledRules {
             .filter(|it| it.kind.is_name())
             .map(|it| it.span.name_of(sql));
         let found = names.find(|name| {
-            let keyspaces = self.redirected.get(&**name);
+            let keyspaces = self.redirected.get(&name.to_ascii_lowercase());
             keyspaces
                 .is_some_and(|all| all.contains(own) || named.iter().any(|it| all.contains(it)))
         });
@@ -121,7 +121,7 @@ impl CompiledRules {
             let ruled = ruled
                 .filter(|(_, all)| all.contains(own) || named.iter().any(|it| all.contains(it)));
             let mut tables = ruled.map(|it| String::from_utf8_lossy(it.0).into_owned());
-            tables.find(|it| vt_sql::ddl::NameCase::Sensitive.may_mean(&written, it))
+            tables.find(|it| vt_sql::ddl::NameCase::Insensitive.may_mean(&written, it))
         })
     }
 }

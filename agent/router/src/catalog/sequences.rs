@@ -6,12 +6,12 @@
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
-use std::ops::Range;
+use std::ops::{Range, RangeInclusive};
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 use tokio::sync::Mutex;
-use vt_planner::sharding::{Sequence, SequenceKind};
+use vt_planner::sharding::Sequence;
 use vt_proto::epoch::Revision;
 use vt_proto::routing::RoutingSnapshot;
 
@@ -21,12 +21,16 @@ const RATE_TIME: Duration = Duration::from_secs(1);
 /// The most ids that a thread reserves in advance for an AUTO_INCREMENT column that has no sequence table.
 const AHEAD_MAX: u64 = 10_000;
 
-pub fn lease(kind: SequenceKind) -> Duration {
-    match kind {
-        SequenceKind::Automatic => Duration::from_millis(50),
-        // The sequence table sets how many ids a router reserves at once, so allow time to use them.
-        SequenceKind::Explicit => Duration::from_secs(1),
-    }
+pub const LEASE: Duration = Duration::from_millis(50);
+/// How long after the end of their lease ids may be stored without a search for them in the other shards.
+pub const TIME_TO_STORE: Duration = Duration::from_millis(50);
+
+/// The lease of `count` ids for one large INSERT, for which that search would take longer than the INSERT itself.
+pub fn lease_of_many(count: u64) -> Duration {
+    const MANY: u64 = 100;
+    const MICROS_EACH: u64 = 200;
+    let micros = count.saturating_sub(MANY).saturating_mul(MICROS_EACH);
+    Duration::from_micros(micros).min(Duration::from_secs(2))
 }
 
 #[derive(Default)]
@@ -45,6 +49,10 @@ pub struct Counter {
     block: RefCell<Option<Block>>,
     /// The sequence is known to generate no id below this value. Valid until the given time.
     past: Cell<Option<(u64, Instant)>>,
+    /// Each generated id below this one is stored, or will be searched for.
+    settled: Cell<u64>,
+    /// Ids that were never generated, because this thread has raised the sequence over them.
+    skipped: Cell<(u64, u64)>,
     rate: Cell<Option<Rate>>,
     /// The `cache` column of an explicit sequence's table.
     pub cache: Cell<Option<u64>>,
@@ -125,18 +133,21 @@ impl Counter {
     }
 
     /// How many ids to reserve in advance, if each statement needs `count`. Few should be left when they expire.
-    pub fn ahead(&self, kind: SequenceKind, count: u64) -> u64 {
+    pub fn ahead(&self, count: u64) -> u64 {
         let rate = self.rate.get().map_or(0, |it| it.current.max(it.previous));
-        let in_half_a_lease = rate * lease(kind).as_millis() as u64 / 2_000;
-        match self.cache.get() {
-            _ if rate <= CALM_RATE => 0,
-            Some(cache) => cache.saturating_sub(count),
-            None => in_half_a_lease.saturating_mul(count).min(AHEAD_MAX),
+        if rate <= CALM_RATE {
+            return 0;
         }
+        let in_half_a_lease = rate * LEASE.as_millis() as u64 / 2_000;
+        let most = self.cache.get().map(|it| it.saturating_sub(count));
+        in_half_a_lease
+            .saturating_mul(count)
+            .min(most.unwrap_or(AHEAD_MAX))
     }
 
-    /// Takes `count` reserved ids for a statement that asked at `asked`. Returns the first, if there are enough.
-    pub fn give(&self, count: u64, asked: Instant, history: History) -> Option<u64> {
+    /// Takes `count` reserved ids for a statement that asked at `asked`. Returns the first, if there are enough, and the
+    /// end of their lease.
+    pub fn give(&self, count: u64, asked: Instant, history: History) -> Option<(u64, Instant)> {
         let mut block = self.block.borrow_mut();
         let block = block
             .as_mut()
@@ -145,7 +156,7 @@ impl Counter {
         block.numbers.start = first
             .checked_add(count)
             .filter(|it| *it <= block.numbers.end)?;
-        Some(first)
+        Some((first, block.until))
     }
 
     pub fn keep(&self, block: Block) {
@@ -158,15 +169,47 @@ impl Counter {
             .is_some_and(|(next, until)| id < next && now <= until)
     }
 
-    /// Records that the sequence was raised to `next`, and drops the thread's reserved ids, which may be lower.
-    pub fn note_raised(&self, next: u64, until: Instant) {
-        self.past.set(Some((next, until)));
+    /// Records that the sequence was raised from `before` to at least `next`, and drops the thread's reserved ids, which
+    /// may be lower.
+    pub fn note_raised(&self, before: u64, next: u64, until: Instant) {
+        self.note_seen(before);
+        if before < next {
+            let (first, end) = self.skipped.get();
+            self.skipped
+                .set((if end == before { first } else { before }, next));
+        }
+        self.past.set(Some((next.max(before), until)));
         self.block.take();
+    }
+
+    /// Forgets what is known if `next`, which the sequence has now, shows that another router has reset it.
+    pub fn note_seen(&self, next: u64) {
+        if next < self.settled.get().max(self.skipped.get().1) {
+            self.forget();
+        }
+    }
+
+    /// Whether an INSERT that is running may yet store one of these ids, without a search for it.
+    pub fn may_be_unstored(&self, ids: &RangeInclusive<u64>) -> bool {
+        let (first, end) = self.skipped.get();
+        let unsettled = self.settled.get().max(*ids.start());
+        unsettled <= *ids.end() && !(first <= unsettled && *ids.end() < end)
+    }
+
+    /// The id that the sequence had reached when it was last raised.
+    pub fn passed(&self) -> u64 {
+        self.past.get().map_or(0, |it| it.0)
+    }
+
+    pub fn note_settled(&self, next: u64) {
+        self.settled.set(next);
     }
 
     pub fn forget(&self) {
         self.past.take();
         self.block.take();
+        self.settled.take();
+        self.skipped.take();
     }
 }
 
@@ -233,7 +276,7 @@ mod tests {
             None
         );
         assert_eq!(
-            [3, 3, 2, 1].map(|it| counter.give(it, until, history)),
+            [3, 3, 2, 1].map(|it| counter.give(it, until, history).map(|it| it.0)),
             [Some(10), None, Some(13), None]
         );
     }
@@ -274,12 +317,25 @@ mod tests {
     }
 
     #[test]
+    fn an_id_may_be_unstored_unless_it_is_settled_or_was_skipped() {
+        let (counter, now) = (Counter::default(), Instant::now());
+        let doubtful = |ids: [RangeInclusive<u64>; 4]| ids.map(|it| counter.may_be_unstored(&it));
+        counter.note_settled(10);
+        counter.note_raised(20, 30, now);
+        counter.note_raised(30, 40, now);
+        let ids = [1..=9, 9..=10, 20..=39, 19..=20];
+        assert_eq!(doubtful(ids.clone()), [false, true, false, true]);
+        counter.note_raised(1, 2, now);
+        assert_eq!(doubtful(ids), [true; 4], "after a reset");
+    }
+
+    #[test]
     fn only_a_busy_thread_reserves_ids_in_advance() {
         let (counter, now) = (Counter::default(), Instant::now());
         let ahead_after = |statements: u64, seconds: u64| {
             (0..statements)
                 .for_each(|_| counter.count_statement(now + Duration::from_secs(seconds)));
-            counter.ahead(SequenceKind::Automatic, 2)
+            counter.ahead(2)
         };
         assert_eq!(
             [

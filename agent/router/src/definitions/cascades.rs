@@ -6,6 +6,8 @@
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
+use vt_planner::ddl::Program;
+use vt_planner::sharding::ForeignKey;
 use vt_planner::vitess::Target;
 use vt_proto::workflow::HIDDEN_PREFIX;
 use vt_sql::cursor::Cursor;
@@ -204,7 +206,56 @@ impl Inspector<'_> {
 
     /// Fails if one statement must not delete from all these tables, which are on the server of the first shard.
     pub async fn check_deletion(&self, tables: &[QualifiedName]) -> Result<(), Failure> {
-        let links = self.links_around(tables).await?;
+        self.check_deletion_with(tables, &[]).await
+    }
+
+    /// Fails if a program has a DELETE that must not run, once the keyspace also has the foreign keys `new`.
+    pub(super) async fn check_deletions_of(
+        &self,
+        program: &Program,
+        new: &[ForeignKey],
+    ) -> Result<(), Failure> {
+        let (keyspace, options) = (self.keyspace(), LexOptions::default());
+        let words = Cursor::new(&program.body, 0, &options);
+        for word in words.filter(|it| it.keyword == Keyword::Delete) {
+            let sql = &program.body[word.span.start..];
+            let tables = changed_tables(
+                sql,
+                (keyspace.name, "utf8mb4"),
+                (&options, Modes::default()),
+            );
+            let own = tables.into_iter().filter(|it| it.0 == keyspace.name);
+            let own = Vec::from_iter(own.map(|it| (keyspace.shards[0].schema.clone(), it.1)));
+            if own.len() > 1 {
+                self.check_deletion_with(&own, new).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Fails if one of these new foreign keys cascades between two tables from which a stored program deletes at once.
+    pub async fn check_new_cascades(&self, keys: &[ForeignKey]) -> Result<(), Failure> {
+        if keys.iter().any(|it| it.delete_rule == "CASCADE") {
+            for program in self.programs_at(&self.first, false).await?.all {
+                self.check_deletions_of(&program, keys).await?;
+            }
+        }
+        Ok(())
+    }
+
+    async fn check_deletion_with(
+        &self,
+        tables: &[QualifiedName],
+        new: &[ForeignKey],
+    ) -> Result<(), Failure> {
+        let mut links = self.links_around(tables).await?;
+        let named = |table: &str| (self.keyspace().shards[0].schema.clone(), table.to_owned());
+        let new = new.iter().filter(|it| it.delete_rule == "CASCADE");
+        links.extend(new.map(|it| Link {
+            from: named(&it.parent),
+            to: named(&it.child),
+            rule: Rule::Cascade,
+        }));
         // This saves asking for the servers' setting in the common case.
         if cascading_pair(tables, &links, NameCase::Insensitive).is_none() {
             return Ok(());

@@ -6,6 +6,8 @@ use vt_vschema::CompiledKeyspace;
 
 use super::{Inspector, refusal};
 use crate::backend::Failure;
+use crate::error::RouterError;
+use crate::rights::has;
 
 /// Fails for the first problem that `before` did not have. Older ones must not block the change that removes them.
 fn refuse_new(before: &[String], after: Vec<String>) -> Result<(), Failure> {
@@ -31,7 +33,11 @@ impl Inspector<'_> {
     }
 
     /// `adds_one`: the caller will add a program, which needs the foreign keys even if there is no other.
-    async fn programs_at(&self, shard: &Shard, adds_one: bool) -> Result<Programs, Failure> {
+    pub(super) async fn programs_at(
+        &self,
+        shard: &Shard,
+        adds_one: bool,
+    ) -> Result<Programs, Failure> {
         let rows = self
             .catalog_at(shard, Programs::query(&shard.schema))
             .await?;
@@ -49,6 +55,26 @@ impl Inspector<'_> {
             programs.foreign_keys = Keys::of_catalog(rows).foreign;
         }
         Ok(programs)
+    }
+
+    /// The checks of a new program in any keyspace: of its DELETEs, and of the named locks that a trigger's routines take.
+    pub async fn check_new_program(&self, program: &Program) -> Result<(), Failure> {
+        self.check_deletions_of(program, &[]).await?;
+        if program.kind != "trigger" {
+            return Ok(());
+        }
+        let programs = self.programs().await?;
+        let called = programs.reach(program).routines;
+        let called = programs.all.iter().filter(|it| called.contains(&it.name));
+        let bodies = Vec::from_iter(called.chain([program]).map(|it| &it.body));
+        let calls = |name: &[u8]| bodies.iter().any(|it| has(it, name));
+        if calls(b"get_lock") && !calls(b"release_lock") && !calls(b"release_all_locks") {
+            return Err(RouterError::construct(
+                "a trigger whose routine takes a named lock and keeps it, because sessions share connections; release it there",
+            )
+            .into());
+        }
+        Ok(())
     }
 
     pub(super) async fn check_programs_after_ddl(

@@ -105,7 +105,7 @@ impl Describer<'_, '_> {
         if analysis.first.kind != Kind::Select
             || analysis
                 .traits
-                .intersects(Traits::ASKS_BACK | Traits::USER_VARIABLES | Traits::PLACEHOLDER)
+                .intersects(Traits::ASKS_BACK | Traits::PLACEHOLDER)
             || !parts.iter().any(Part::has_derived_tables)
         {
             return Ok(None);

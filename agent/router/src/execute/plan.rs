@@ -360,6 +360,8 @@ impl Executor<'_> {
             increment: spacing(b"auto_increment_increment"),
             offset: spacing(b"auto_increment_offset"),
         };
+        let zone = self.state.setting(b"time_zone");
+        catalog.has_fixed_offset = zone.map(|it| matches!(&it[..], [b'+' | b'-', ..] | b"UTC"));
         let mode = self.state.setting(b"sql_mode");
         catalog.is_strict = mode.is_none_or(|it| it.windows(7).any(|it| it == b"STRICT_"));
         catalog

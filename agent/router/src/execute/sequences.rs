@@ -5,6 +5,7 @@ mod automatic;
 mod explicit;
 mod restored;
 
+use std::ops::RangeInclusive;
 use std::time::{Duration, Instant};
 
 use tokio::time::{sleep, timeout};
@@ -13,7 +14,7 @@ use vt_planner::sharding::{Refusal, Sequence, SequenceKind};
 pub(super) use self::automatic::COUNTER_TABLE;
 use super::Executor;
 use crate::backend::{Failure, Worker};
-use crate::catalog::sequences::{Block, Counter, History, lease};
+use crate::catalog::sequences::{Block, Counter, History, LEASE, TIME_TO_STORE, lease_of_many};
 use crate::error::RouterError;
 
 /// After waiting this long for another session to reserve ids, a session queries the sequence itself.
@@ -45,17 +46,23 @@ impl<'e, 'a> Sequences<'e, 'a> {
         let sequence = &self.resolve_sequence(sequence).await?;
         loop {
             let history = History::of(&self.worker.topology.load(), &sequence.keyspace);
-            if let Some(first) = counter.give(count, asked, history) {
+            if let Some((first, until)) = counter.give(count, asked, history) {
+                self.executor.context.ids_due = Some(until + TIME_TO_STORE);
                 return Ok(first);
             }
             self.check_sequence(sequence, &counter, history).await?;
-            let (sent, ahead) = (Instant::now(), counter.ahead(sequence.kind, count));
+            let (sent, ahead) = (Instant::now(), counter.ahead(count));
             let wanted = counter.waiting().max(count).saturating_add(ahead);
-            let first = match sequence.kind {
+            let of_block = if ahead > 0 { LEASE } else { Duration::ZERO };
+            let (first, lease) = match sequence.kind {
                 SequenceKind::Automatic => {
-                    self.counter_row(sequence)?.take(wanted, ahead > 0).await?
+                    let lease = of_block.max(lease_of_many(count));
+                    (
+                        self.counter_row(sequence)?.take(wanted, lease).await?,
+                        lease,
+                    )
                 }
-                SequenceKind::Explicit => self.take_explicit(sequence, wanted).await?,
+                SequenceKind::Explicit => (self.take_explicit(sequence, wanted).await?, LEASE),
             };
             if History::of(&self.worker.topology.load(), &sequence.keyspace).restores
                 != history.restores
@@ -65,13 +72,10 @@ impl<'e, 'a> Sequences<'e, 'a> {
             }
             counter.keep(Block {
                 numbers: first + count..first + wanted,
-                until: if ahead > 0 {
-                    sent + lease(sequence.kind)
-                } else {
-                    sent
-                },
+                until: sent + of_block,
                 history,
             });
+            self.executor.context.ids_due = Some(sent + lease + TIME_TO_STORE);
             return Ok(first);
         }
     }
@@ -126,27 +130,59 @@ impl<'e, 'a> Sequences<'e, 'a> {
         }
         let sequence = &match self.resolve_sequence(sequence).await {
             // Skip a missing sequence: no router takes ids from it, and rows may be loaded before it exists.
-            Err(Failure::Answer(RouterError::OverShards(Refusal::Construct(_)))) => return Ok(()),
+            Err(Failure::Answer(RouterError::OverShards(Refusal::Construct(_)))) => {
+                counter.note_raised(0, id.saturating_add(1), asked);
+                return Ok(());
+            }
             found => found?,
         };
         // Raise it further than needed, or a client that inserts ascending ids would cause a commit for each id.
-        let next = id
-            .saturating_add(1)
-            .saturating_add(counter.ahead(sequence.kind, 1));
+        let next = id.saturating_add(1).saturating_add(counter.ahead(1));
         let sent = Instant::now();
-        let reached = match sequence.kind {
+        let before = match sequence.kind {
             SequenceKind::Automatic => self.counter_row(sequence)?.raise(next).await?,
-            SequenceKind::Explicit => self
-                .raise_explicit(sequence, next)
-                .await
-                .map(|_| Some(next))?,
+            SequenceKind::Explicit => Some(self.raise_explicit(sequence, next).await?),
         };
-        match reached {
-            Some(next) => counter.note_raised(next, sent + lease(sequence.kind)),
+        match before {
+            Some(before) => counter.note_raised(before, next, sent + LEASE),
             None => {
                 drop(turn);
-                sleep(lease(sequence.kind)).await;
+                sleep(LEASE).await;
             }
+        }
+        Ok(())
+    }
+
+    /// Waits until each INSERT that has got one of these ids has stored it, or is late and will search for it.
+    pub(super) async fn await_generated(
+        &mut self,
+        sequence: &Sequence,
+        ids: RangeInclusive<u64>,
+    ) -> Result<(), Failure> {
+        let (counter, last) = (self.worker.catalog.sequences.of(sequence), *ids.end());
+        if counter.is_past(last, Instant::now()) && !counter.may_be_unstored(&ids) {
+            return Ok(());
+        }
+        let (next, wait) = match sequence.kind {
+            SequenceKind::Automatic => {
+                let mut seen = self.counter_row(sequence)?.next_and_wait().await?;
+                counter.note_seen(seen.0);
+                if seen.0 <= last {
+                    self.raise_above(sequence, last).await?;
+                    seen = self.counter_row(sequence)?.next_and_wait().await?;
+                }
+                seen
+            }
+            SequenceKind::Explicit => {
+                self.raise_above(sequence, last).await?;
+                (counter.passed(), LEASE + TIME_TO_STORE)
+            }
+        };
+        if counter.may_be_unstored(&ids) {
+            if !wait.is_zero() {
+                sleep(wait).await;
+            }
+            counter.note_settled(next);
         }
         Ok(())
     }
@@ -189,7 +225,7 @@ impl<'e, 'a> Sequences<'e, 'a> {
         let table = self.counter_row(sequence)?;
         if table.delete().await? {
             self.worker.catalog.sequences.of(sequence).forget();
-            sleep(lease(sequence.kind)).await;
+            sleep(LEASE).await;
             // Raise the counter above ids that other routers may have stored meanwhile, using the old cached counter.
             table.follow_rows(true).await?;
         }

@@ -1,5 +1,6 @@
 //! Gives the interpreter access to the cluster's servers, through a session's connections, rights and transaction.
 
+use std::ops::RangeInclusive;
 use std::time::{Duration, Instant};
 
 use vt_interpreter::{Changes, KeptAnswer, Lookups, Planner, Row, Rows, Servers};
@@ -195,6 +196,18 @@ impl Servers for Executor<'_> {
 
     async fn next_numbers(&mut self, sequence: &Sequence, count: u64) -> Result<u64, Failure> {
         Box::pin(Sequences::new(self).numbers(sequence, count)).await
+    }
+
+    fn is_late_with_ids(&self) -> bool {
+        self.context.ids_due.is_none_or(|it| Instant::now() > it)
+    }
+
+    async fn await_generated(
+        &mut self,
+        sequence: &Sequence,
+        ids: RangeInclusive<u64>,
+    ) -> Result<(), Failure> {
+        Box::pin(Sequences::new(self).await_generated(sequence, ids)).await
     }
 
     async fn raise_sequence(

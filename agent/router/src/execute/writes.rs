@@ -99,7 +99,7 @@ impl Executor<'_> {
         loop {
             let done = match self.begin_implicit(first.as_ref()).await {
                 Ok(true) => self.run_and_commit(steps, new_ids).await,
-                Ok(false) => self.run_in_clients_transaction(steps, new_ids).await,
+                Ok(false) => run_in_clients_transaction(self, steps, new_ids).await,
                 Err(failure) => Err(failure),
             };
             let is_lost = matches!(
@@ -185,55 +185,55 @@ impl Executor<'_> {
     ) -> Result<Changes, Failure> {
         let changes = if self.context.is_watching() {
             // The next attempt keeps the locks of this one, so that no row escapes twice.
-            let run = async |this: &mut Self| this.run_watched(steps, new_ids).await;
+            let run = async |this: &mut Self| run_watched(this, steps, new_ids).await;
             let done = Box::pin(Undo { executor: self }.statement(run)).await;
             self.context.keeps_transaction = done.as_ref().is_err_and(has_raced);
             done?
         } else {
-            self.run_watched(steps, new_ids).await?
+            run_watched(self, steps, new_ids).await?
         };
         self.state.stop_interrupts();
         self.commit_silently().await?;
         Ok(changes)
     }
+}
 
-    async fn run_watched(
-        &mut self,
-        steps: &[WriteStep],
-        new_ids: Option<&NewIds>,
-    ) -> Result<Changes, Failure> {
-        let done = run_steps(self, steps, new_ids).await;
-        // A row that was missed may also be the cause of an error, such as that of a missing parent.
-        let may_be_wrong = match &done {
-            Ok(_) => true,
-            Err(Failure::Answer(error)) => error.sql_state().starts_with(b"23"),
-            Err(_) => false,
-        };
-        // The commit that follows at once confirms the locks.
-        self.context.relies_on_gaps &= done.is_err() || !self.transaction.is_implicit();
-        if may_be_wrong {
-            Watcher { executor: self }.check_moves().await?;
-        }
-        done
+async fn run_watched(
+    executor: &mut Executor<'_>,
+    steps: &[WriteStep],
+    new_ids: Option<&NewIds>,
+) -> Result<Changes, Failure> {
+    let done = run_steps(executor, steps, new_ids).await;
+    // A row that was missed may also be the cause of an error, such as that of a missing parent.
+    let may_be_wrong = match &done {
+        Ok(_) => true,
+        Err(Failure::Answer(error)) => error.sql_state().starts_with(b"23"),
+        Err(_) => false,
+    };
+    // The commit that follows at once confirms the locks.
+    executor.context.relies_on_gaps &= done.is_err() || !executor.transaction.is_implicit();
+    if may_be_wrong {
+        Watcher { executor }.check_moves().await?;
     }
+    done
+}
 
-    /// Runs the steps in the client's transaction. If one fails, only this statement is undone.
-    async fn run_in_clients_transaction(
-        &mut self,
-        steps: &[WriteStep],
-        new_ids: Option<&NewIds>,
-    ) -> Result<Changes, Failure> {
-        if steps.len() < 2
-            && !self.context.is_watching()
-            && steps.iter().all(|it| {
-                matches!(it.what, StepKind::Part(_)) && !it.inserts_one && !it.must_insert
-            })
-        {
-            // No savepoint is needed: MySQL itself rolls back a single statement that fails.
-            return self.run_watched(steps, new_ids).await;
-        }
-        Undo { executor: self }
-            .statement(async |this| this.run_watched(steps, new_ids).await)
-            .await
+/// Runs the steps in the client's transaction. If one fails, only this statement is undone.
+async fn run_in_clients_transaction(
+    executor: &mut Executor<'_>,
+    steps: &[WriteStep],
+    new_ids: Option<&NewIds>,
+) -> Result<Changes, Failure> {
+    if steps.len() < 2
+        && !executor.context.is_watching()
+        && steps
+            .iter()
+            .all(|it| matches!(it.what, StepKind::Part(_)) && !it.inserts_one && !it.must_insert)
+    {
+        // No savepoint is needed: MySQL itself rolls back a single statement that fails.
+        return run_watched(executor, steps, new_ids).await;
     }
+    Undo { executor }
+        .statement(async |this| run_watched(this, steps, new_ids).await)
+        .await
 }

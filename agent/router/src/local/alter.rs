@@ -2,16 +2,16 @@
 
 use vt_interpreter::Row;
 use vt_proto::wire::SchemaChangeMethod as Method;
-use vt_sql::Kind;
 use vt_sql::ddl::{
     ALGORITHM_REFUSALS, AlterSettings, Divergence, TableChange, decode, defined_table,
 };
 use vt_sql::splice::qualified;
+use vt_sql::{Kind, classify};
 
 use super::migrations::{Migrations, cannot_copy, refused, uuid_row};
 use super::moved_timestamps;
 use super::writes::{divergence_error, watches_write};
-use super::{LocalReply, events, long_transactions};
+use super::{LocalReply, events, long_transactions, programs};
 use crate::analysis::prepare::{Source, source};
 use crate::analysis::statements_with_text;
 use crate::backend::own_account::if_table_exists;
@@ -68,6 +68,7 @@ pub fn watches_alter(worker: &Worker, state: &State, sql: &[u8]) -> bool {
     keyspace_for_online(worker, state, sql).is_some()
         || !divergences(state, sql).is_empty()
         || events::keyspace_of(state, sql).is_some()
+        || programs::may_need_check(sql) && classify(sql, &state.common.lex).kind == Kind::Ddl
 }
 
 /// Whether a multi-statement query may contain an ALTER or a write that the router must run online or check first.
@@ -113,6 +114,7 @@ pub struct OnlineAlter<'e, 'a> {
 impl OnlineAlter<'_, '_> {
     /// Runs an ALTER TABLE online if that applies. `None` if the statement should go to the servers unchanged.
     pub async fn alter_online(&mut self, sql: &[u8]) -> Result<Option<LocalReply>, Failure> {
+        Box::pin(programs::check(self.executor, sql)).await?;
         if let Some(reply) = Box::pin(events::answer(self.executor, sql)).await? {
             return Ok(Some(reply));
         }
@@ -264,7 +266,7 @@ impl OnlineAlter<'_, '_> {
         }
         // A name that could not be decoded cannot be looked up.
         if divergence.table.contains(char::REPLACEMENT_CHARACTER) {
-            return Ok(true);
+            return Ok(!divergence.is_unlikely());
         }
         // Use the session's own connection, because another one would wait for its table locks.
         let target = self.executor.state.lease_target();

@@ -2,7 +2,7 @@
 //! first. Such an ALTER is refused.
 
 use vt_planner::ddl::Changes;
-use vt_planner::sharding::MAY_CHANGE_OFFSET;
+use vt_planner::sharding::may_change_offset;
 use vt_sql::ddl::TableChange;
 
 use crate::backend::Failure;
@@ -22,7 +22,8 @@ pub(super) async fn check(
         return Ok(());
     }
     let zone = executor.here(format!(
-        "SELECT CAST(@@time_zone AS BINARY) FROM DUAL WHERE {MAY_CHANGE_OFFSET} LIMIT 1"
+        "SELECT CAST(@@time_zone AS BINARY) FROM DUAL WHERE {} LIMIT 1",
+        may_change_offset("SESSION")
     ));
     let Some(zone) = executor
         .result_of(&zone)

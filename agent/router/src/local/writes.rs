@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use vt_interpreter::check_for_shard;
 use vt_sql::ddl::Divergence;
-use vt_sql::{Kind, classify};
+use vt_sql::{Kind, Traits, classify};
 use vt_wire::error_code::{NOT_SUPPORTED_YET, sql_state};
 
 use crate::analysis::prepare::{Source, source};
@@ -31,9 +31,8 @@ fn is_set(state: &State, variable: &str) -> bool {
 
 /// Whether the session's settings make every write subject to a check.
 pub fn checks_each_write(state: &State) -> bool {
-    let mut settings = Divergence::EXPRESSION_SETTINGS.iter();
-    state.guarded_shard().is_some()
-        || !state.common.settings.is_empty() && settings.any(|it| is_set(state, it.0))
+    let mut settings = state.common.settings.keys();
+    state.guarded_shard().is_some() || settings.any(|it| Divergence::is_unreplicated(it))
 }
 
 pub(super) fn divergence_error(divergence: &Divergence) -> Failure {
@@ -78,10 +77,8 @@ pub async fn check_writes(executor: &mut Executor<'_>, sql: &[u8]) -> Result<(),
                 .guarded_shard()
                 .map(|it| (it.to_owned(), text.to_vec())),
         );
-        let kind = classify(text, &state.common.lex).kind;
-        if checks_each_write(state) && matches!(kind, Kind::Insert | Kind::Replace | Kind::Update) {
-            let dialect = (&state.common.lex, state.modes());
-            written.extend(changed_tables(text, (database, &state.charset()), dialect));
+        if checks_each_write(state) {
+            written.extend(divergences(state, database, text));
         }
         // Without foreign key checks nothing cascades, on replicas either. A SET or a SET_VAR hint can switch them on.
         if !are_off || [sql, text].iter().any(|it| has(it, b"foreign_key_checks")) {
@@ -91,8 +88,8 @@ pub async fn check_writes(executor: &mut Executor<'_>, sql: &[u8]) -> Result<(),
     for (keyspace, text) in in_shard {
         check_in_shard(executor, &keyspace, &text).await?;
     }
-    for table in written {
-        check_generated(executor, table).await?;
+    for (keyspace, divergence) in written {
+        check_divergence(executor, &keyspace, &divergence).await?;
     }
     for tables in deletes {
         check_tables(executor, tables).await?;
@@ -100,27 +97,57 @@ pub async fn check_writes(executor: &mut Executor<'_>, sql: &[u8]) -> Result<(),
     Ok(())
 }
 
-/// Replicas compute generated columns again, with their own settings.
-async fn check_generated(
-    executor: &mut Executor<'_>,
-    (keyspace, table): QualifiedName,
-) -> Result<(), Failure> {
-    if executor
-        .worker
-        .topology
-        .load()
-        .keyspace(&keyspace)
-        .is_none()
+/// The ways in which the session's settings could make replicas differ after a statement, each with its keyspace.
+fn divergences(state: &State, database: &str, sql: &[u8]) -> Vec<(String, Divergence)> {
+    let statement = classify(sql, &state.common.lex);
+    let of_write = |table| Divergence::of_write(table, |it| is_set(state, it));
+    let mut anywhere = Vec::new();
+    if matches!(statement.kind, Kind::Call | Kind::LoadData { .. })
+        || statement.traits.contains(Traits::STORED_FUNCTION)
     {
+        anywhere = of_write(None);
+    }
+    if statement.kind == Kind::Call || statement.kind == Kind::Maintenance && has(sql, b"optimize")
+    {
+        anywhere.push(Divergence::of_any_rebuild());
+    }
+    let named = statement
+        .schemas
+        .iter()
+        .map(|it| String::from_utf8_lossy(&it.name_of(sql)).into_owned());
+    let keyspaces = named.chain([database.to_owned()]);
+    let mut found = Vec::new();
+    for keyspace in keyspaces {
+        found.extend(anywhere.iter().map(|it| (keyspace.clone(), it.clone())));
+    }
+    if matches!(statement.kind, Kind::Insert | Kind::Replace | Kind::Update) {
+        let dialect = (&state.common.lex, state.modes());
+        let tables = changed_tables(sql, (database, &state.charset()), dialect);
+        for (keyspace, table) in &tables {
+            found.extend(
+                of_write(Some(table))
+                    .into_iter()
+                    .map(|it| (keyspace.clone(), it)),
+            );
+        }
+    }
+    found
+}
+
+/// Replicas compute generated columns and build indexes again, with their own settings.
+async fn check_divergence(
+    executor: &mut Executor<'_>,
+    keyspace: &str,
+    divergence: &Divergence,
+) -> Result<(), Failure> {
+    if executor.worker.topology.load().keyspace(keyspace).is_none() {
         return Ok(());
     }
-    for divergence in Divergence::of_write(&table, |it| is_set(executor.state, it)) {
-        let inspector = Inspector::new(executor.own_account(), &keyspace)?;
-        if inspector.would_diverge(&divergence).await? {
-            let question = executor.here(divergence.session_query().unwrap_or_default());
-            if !executor.result_of(&question).await?.rows.is_empty() {
-                return Err(divergence_error(&divergence));
-            }
+    let inspector = Inspector::new(executor.own_account(), keyspace)?;
+    if inspector.would_diverge(divergence).await? {
+        let question = executor.here(divergence.session_query().unwrap_or_default());
+        if !executor.result_of(&question).await?.rows.is_empty() {
+            return Err(divergence_error(divergence));
         }
     }
     Ok(())

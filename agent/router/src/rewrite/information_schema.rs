@@ -6,7 +6,7 @@ use std::rc::Rc;
 
 use vt_planner::metadata::{Question, Subject};
 use vt_proto::routing::{KeyspaceRoute, RoutingSnapshot, ShardRoute};
-use vt_sql::{Traits, value::string};
+use vt_sql::{Span, Traits, value::string};
 use vt_wire::values::Value;
 
 use super::{Rewriter, parameters};
@@ -208,6 +208,12 @@ fn is_plain_read(is_read_only: bool, traits: Traits) -> bool {
 }
 
 impl Rewriter<'_> {
+    /// A cheap check that is false for nearly every statement.
+    pub fn may_need_detour(&self, analysis: &Analysis) -> bool {
+        reads_information_schema(self.state.database(), &analysis.schemas)
+            && analysis.first.rest.is_none()
+    }
+
     /// How to run an `information_schema` query in the other keyspace that it asks about. Usually `None`.
     pub fn detour_of(
         &self,
@@ -215,11 +221,29 @@ impl Rewriter<'_> {
         sql: &[u8],
     ) -> Option<Result<Detour, RouterError>> {
         let database = self.state.database();
-        if !reads_information_schema(database, &analysis.schemas) || analysis.first.rest.is_some() {
-            return None;
-        }
         let is_plain = is_plain_read(analysis.is_read_only, analysis.traits);
         self.find_detour((database, &analysis.schemas[..]), sql, &[], is_plain)
+    }
+
+    /// Where an `information_schema` query computes the name of a schema that it asks about.
+    pub fn computed_schemas(&self, sql: &[u8]) -> Vec<Span> {
+        let subject = self.subject_of(self.state.database(), sql, &[]);
+        subject.map(|it| it.computed).unwrap_or_default()
+    }
+
+    fn subject_of(
+        &self,
+        database: Option<&Database>,
+        sql: &[u8],
+        parameters: &[Option<Vec<u8>>],
+    ) -> Option<Subject> {
+        Subject::of(&Question {
+            sql,
+            options: &self.state.common.lex,
+            modes: self.state.modes(),
+            is_inside: is_inside(database),
+            parameters,
+        })
     }
 
     fn find_detour(
@@ -229,13 +253,7 @@ impl Rewriter<'_> {
         parameters: &[Option<Vec<u8>>],
         is_plain: bool,
     ) -> Option<Result<Detour, RouterError>> {
-        let mut subject = Subject::of(&Question {
-            sql,
-            options: &self.state.common.lex,
-            modes: self.state.modes(),
-            is_inside: is_inside(database),
-            parameters,
-        })?;
+        let mut subject = self.subject_of(database, sql, parameters)?;
         subject.is_portable &= is_plain;
         let (user, snapshot) = (self.state.known_user()?, self.worker.topology.load());
         let may_read = |name: &str| user.rights_within(name).allow(Needs::READ.rights);

@@ -2,7 +2,10 @@
 
 use std::rc::Rc;
 
-use super::{Handled, Incoming, Session};
+use vt_sql::splice::Splices;
+
+use super::{Handled, Incoming, Session, Unanswered};
+use crate::analysis::{Analysis, analyse};
 use crate::backend::Target;
 use crate::error::RouterError;
 use crate::rewrite::{Detour, INFORMATION_SCHEMA};
@@ -27,6 +30,37 @@ impl Session {
         {
             Rc::make_mut(&mut lease.place).is_sharded = is_sharded;
         }
+    }
+
+    /// The detour of a query. It first asks for the values of expressions that name schemas, such as `@db`.
+    pub(super) async fn detour_of(
+        &mut self,
+        analysis: &Analysis,
+        sql: &[u8],
+    ) -> Result<Option<Detour>, Unanswered> {
+        let expressions = self.rewriter().computed_schemas(sql);
+        if expressions.is_empty() {
+            return Ok(self.rewriter().detour_of(analysis, sql).transpose()?);
+        }
+        let (mut executor, mut splices) = (self.executor(), Splices::default());
+        let values = expressions.iter();
+        let values = values.map(|it| [b"CAST((", it.of(sql), b") AS BINARY)"].concat());
+        let values = Vec::from_iter(values).join(&b", "[..]);
+        let question = executor.here([b"SELECT ", &values[..], b" LIMIT 1"].concat());
+        let values = executor.result_of(&question).await?.rows.concat();
+        // Other values name no keyspace.
+        let is_name = |it: &Vec<u8>| {
+            it.iter()
+                .all(|it| it.is_ascii_alphanumeric() || b"_-$%".contains(it))
+        };
+        for (span, value) in expressions.into_iter().zip(values) {
+            if let Some(value) = value.filter(is_name) {
+                splices.replace(span, [b" '", &value[..], b"' "].concat());
+            }
+        }
+        let text = splices.apply(sql).bytes;
+        let analysis = analyse(&text, &self.state.common.lex)?;
+        Ok(self.rewriter().detour_of(&analysis, &text).transpose()?)
     }
 
     pub(super) async fn query_by_detour(

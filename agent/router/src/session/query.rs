@@ -238,7 +238,7 @@ impl Session {
         state.has_capability(Capabilities::MULTI_STATEMENTS)
             && !analysis.uploads
             // Split if the router must see each statement: an atomic commit, for one, needs a separate COMMIT.
-            && (self.catalog_for(analysis).is_some() || self.transaction.may_be_atomic() || watches_one_of(&self.worker, state, sql)
+            && (self.catalog_for(analysis).is_some() || self.transaction.may_be_atomic() || analysis.sets_clock || watches_one_of(&self.worker, state, sql)
                 || rules_of(state).iter().any(|it| (it.statement.is_some() || it.action == Action::Timeout && it.comment.is_empty()) && is_in_force(it))
                 || statements(sql, &state.common.lex).any(|it| it.kind == Kind::Xa))
     }
@@ -323,9 +323,10 @@ impl Session {
         let (kind, is_alone) = (analysis.kind(), analysis.first.rest.is_none());
         self.allow_replan(is_alone && is_query(&analysis.first.kind));
         if self.context.detour.is_none()
-            && let Some(detour) = self.rewriter().detour_of(&analysis, sql)
+            && self.rewriter().may_need_detour(&analysis)
+            && let Some(detour) = Box::pin(self.detour_of(&analysis, sql)).await?
         {
-            return Box::pin(self.query_by_detour(detour?, incoming)).await;
+            return Box::pin(self.query_by_detour(detour, incoming)).await;
         }
         let asks_back = is_alone && analysis.traits.intersects(Traits::ASKS_BACK);
         if asks_back && let Some(kept) = &self.context.diagnostics {

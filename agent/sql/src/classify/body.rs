@@ -52,6 +52,8 @@ pub(super) struct Scanner<'a> {
     name: Option<Name>,
     /// The previous token's keyword. The next two fields hold its symbol and its kind.
     previous: Keyword,
+    /// Whether there has been a join. In DDL, ON then begins its condition, and names no table.
+    has_joined: bool,
     previous_symbol: u8,
     previous_kind: TokenKind,
     /// `LAST_INSERT_ID(` was read; the next token tells its two uses apart.
@@ -104,6 +106,7 @@ impl<'a> Scanner<'a> {
             expected,
             name: None,
             previous: Keyword::None,
+            has_joined: false,
             previous_symbol: 0,
             previous_kind: TokenKind::Semicolon,
             last_insert_id_open: false,
@@ -185,6 +188,8 @@ impl<'a> Scanner<'a> {
         if !item.kind.is_name() && item.symbol != b'.' {
             self.finish_name(item.symbol);
         }
+        self.has_joined |= self.listing & self.bit() != 0
+            && matches!(item.keyword, Keyword::Join | Keyword::StraightJoin);
         self.previous = item.keyword;
         self.previous_symbol = item.symbol;
         self.previous_kind = item.kind;
@@ -560,7 +565,7 @@ impl<'a> Scanner<'a> {
     }
 
     fn in_definition_body(&self) -> bool {
-        self.in_program_body || self.selecting & self.bit() != 0
+        self.in_program_body || self.has_joined || self.selecting & self.bit() != 0
     }
 
     /// Whether a schema name follows DATABASE, as in `SHOW CREATE DATABASE x` and `EXPLAIN FOR DATABASE x ..`

@@ -7,7 +7,9 @@ use super::file_names::{interim_name, may_overrun_key_name};
 use super::settings::AlterSettings;
 use super::statement::{DdlStatement, ObjectKind, Operation};
 use super::words::{ObjectName, Words};
-use super::zoned::{ONE_TIME_ZONE, names_in_stored_expressions};
+use super::zoned::{
+    ONE_TIME_ZONE, becomes_zoned, has_one_zone, names_in_stored_expressions, reads_timestamp,
+};
 use crate::LexOptions;
 use crate::cursor::Cursor;
 use crate::splice::quoted_name;
@@ -25,6 +27,7 @@ const SETTING_ADVICE: &str =
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Divergence {
     pub schema: Option<String>,
+    /// Empty for any table of the schema.
     pub table: String,
     /// The ALTER is inside a stored program, so its table may have rows by the time it runs.
     pub is_deferred: bool,
@@ -40,6 +43,8 @@ pub struct Divergence {
     fulltext: Option<Fulltext>,
     /// The rows that are written later will differ, so the table need not have any yet.
     is_of_new_rows: bool,
+    /// If the table has a trigger, the conditions apply to all tables of the schema.
+    reaches_others: bool,
     reason: String,
 }
 
@@ -82,6 +87,11 @@ fn rebuild_condition(action: &Action, words: Words<'_>) -> Option<String> {
         }
         _ => Some("TRUE".to_owned()),
     }
+}
+
+fn own_stopwords() -> String {
+    let differs = AlterSettings::STOPWORDS.map(|it| format!("NOT (@@{it} <=> @@GLOBAL.{it})"));
+    differs.join(" OR ")
 }
 
 impl Divergence {
@@ -135,26 +145,46 @@ impl Divergence {
             }
         }
         found.retain(|it| !it.is_deferred || it.session.is_none() && it.definition.is_none());
+        for at in 0..items.len() {
+            if words.is_any(at, "ALTER RENAME") && words.is_any(at + 1, "TABLE TABLES") {
+                let length = items[at..].iter().position(|it| it.symbol == b';');
+                let own = items[at..at + length.unwrap_or(items.len() - at)].to_vec();
+                let renames = Self::of_table_names(&DdlStatement::of_tokens(sql, own));
+                let is_deferred = at > 0;
+                found.extend(renames.into_iter().map(|it| Self { is_deferred, ..it }));
+            }
+        }
         let statement = DdlStatement::of_tokens(sql, items);
-        found.extend(Self::of_table_names(&statement));
         found.extend(Self::of_stopwords(&statement));
         found.extend(Self::of_time_zone(&statement));
         found
     }
 
-    /// The ways in which a write to this table could differ, in a session that has set these variables.
-    pub fn of_write(table: &str, is_set: impl Fn(&str) -> bool) -> Vec<Self> {
-        let settings = Self::EXPRESSION_SETTINGS
-            .into_iter()
-            .filter(|it| is_set(it.0));
-        Vec::from_iter(settings.map(|(name, text)| Self {
-            table: table.to_owned(),
+    /// The ways in which a write could differ, in a session that has set these variables. Through a trigger it may reach
+    /// any table of the schema, and so may a routine, for which `table` is `None`.
+    pub fn of_write(table: Option<&str>, is_set: impl Fn(&str) -> bool) -> Vec<Self> {
+        let base = Self {
+            table: table.unwrap_or_default().to_owned(),
+            is_of_new_rows: true,
+            reaches_others: true,
+            ..Self::default()
+        };
+        let settings = Self::EXPRESSION_SETTINGS.into_iter();
+        Vec::from_iter(settings.filter(|it| is_set(it.0)).map(|(name, text)| Self {
             session: Some(format!("@@{name} <> @@GLOBAL.{name}")),
             definition: Some(format!("SUM(LOCATE('{text}', generation_expression)) > 0")),
-            is_of_new_rows: true,
             reason: format!("{name} {SETTING_ADVICE}"),
-            ..Self::default()
+            ..base.clone()
         }))
+    }
+
+    /// For OPTIMIZE TABLE and CALL, which may build any FULLTEXT index of the schema again.
+    pub fn of_any_rebuild() -> Self {
+        Self {
+            session: Some(own_stopwords()),
+            fulltext: Some(Fulltext::Existing),
+            ..Self::default()
+        }
     }
 
     fn of_time_zone(statement: &DdlStatement<'_>) -> Option<Self> {
@@ -163,20 +193,31 @@ impl Divergence {
             (_, ObjectKind::Table) if !statement.is_temporary => statement.names.first(),
             _ => None,
         };
-        let ((schema, table), mut names) = (table?.texts(), names_in_stored_expressions(statement));
-        let mut is_certain = false;
-        for column in statement.actions().flat_map(Action::columns) {
-            let is_read = names.remove(&column.name.lowercase());
-            is_certain |= is_read && column.type_name.eq_ignore_ascii_case("TIMESTAMP");
-        }
+        let ((schema, table), (mut names, indexed)) =
+            (table?.texts(), names_in_stored_expressions(statement));
+        let (mut is_certain, mut conditions) = (false, Vec::new());
         let is_new =
             (statement.operation, statement.object) == (Operation::Create, ObjectKind::Table);
-        let names =
-            Vec::from_iter(names.iter().map(|it| string("utf8mb4", it.as_bytes()))).join(", ");
-        (is_certain || !is_new && !names.is_empty()).then(|| Self {
+        for action in statement.actions() {
+            for column in action.columns() {
+                let (name, is_instant) = (
+                    column.name.lowercase(),
+                    column.type_name.eq_ignore_ascii_case("TIMESTAMP"),
+                );
+                is_certain |= names.remove(&name) && is_instant;
+                if is_instant && matches!(action, Action::Redefine(..)) && !has_one_zone(statement)
+                {
+                    conditions.push(becomes_zoned(&name));
+                }
+            }
+        }
+        if !(is_new || names.is_empty() && indexed.is_empty()) {
+            conditions.push(reads_timestamp(&names, &indexed));
+        }
+        (is_certain || !conditions.is_empty()).then(|| Self {
             schema,
             table,
-            definition: (!is_certain).then(|| format!("SUM(data_type = 'timestamp' AND column_name IN ({names})) > 0")),
+            definition: (!is_certain).then(|| conditions.join(" OR ")),
             is_of_new_rows: true,
             reason: format!(
                 "they read a TIMESTAMP in the time zone of any other session. Write CAST(column AT TIME ZONE '+00:00' AS DATETIME) \
@@ -197,11 +238,10 @@ impl Divergence {
             _ => None,
         };
         let (schema, table) = name?.texts();
-        let differs = AlterSettings::STOPWORDS.map(|it| format!("NOT (@@{it} <=> @@GLOBAL.{it})"));
         Some(Self {
             schema,
             table,
-            session: Some(differs.join(" OR ")),
+            session: Some(own_stopwords()),
             fulltext: Some(if is_defined {
                 Fulltext::Defined
             } else {
@@ -356,6 +396,11 @@ impl Divergence {
         self.session.is_some() && self.definition.is_some() || self.fulltext.is_some()
     }
 
+    /// Whether it is found for any new index, and applies only to a table with an unusual generated column.
+    pub fn is_unlikely(&self) -> bool {
+        self.is_of_new_rows && self.definition.is_some()
+    }
+
     /// Whether it also applies if a workflow makes the change on a copy.
     pub fn applies_online(&self) -> bool {
         self.referenced.is_some() || self.is_of_new_rows
@@ -376,14 +421,24 @@ impl Divergence {
         }
         let text = |name: &str| string("utf8mb4", name.as_bytes());
         let (schema_text, table_text) = (text(schema), text(&self.table));
+        let is_meant = if self.table.is_empty() {
+            "TRUE".to_owned()
+        } else if self.reaches_others {
+            format!(
+                "(table_name = {table_text} OR EXISTS (SELECT 1 FROM information_schema.triggers \
+                 WHERE trigger_schema = {schema_text} AND event_object_table = {table_text}))"
+            )
+        } else {
+            format!("table_name = {table_text}")
+        };
         let definition = self.definition.iter().map(|condition| {
-            format!("SELECT COUNT(*) FROM information_schema.columns WHERE table_schema = {schema_text} AND table_name = {table_text} HAVING {condition} LIMIT 1")
+            format!("SELECT COUNT(*) FROM information_schema.columns WHERE table_schema = {schema_text} AND {is_meant} HAVING {condition} LIMIT 1")
         });
         let last = match &self.referenced {
             _ if self.is_of_new_rows => return definition.collect(),
             _ if self.fulltext.is_some() => format!(
                 "SELECT 1 FROM information_schema.statistics WHERE table_schema = {schema_text} \
-                 AND table_name = {table_text} AND index_type = 'FULLTEXT' LIMIT 1"
+                 AND {is_meant} AND index_type = 'FULLTEXT' LIMIT 1"
             ),
             _ if self.is_rename => format!(
                 "SELECT 1 FROM information_schema.referential_constraints WHERE constraint_schema = {schema_text} \
@@ -409,17 +464,20 @@ impl Divergence {
     pub const MISSING: [u16; 3] = [1049, 1054, 1146];
 
     pub fn refusal(&self) -> String {
+        let table = match &self.table[..] {
+            "" => "a table of this database".to_owned(),
+            name => format!("table {name}"),
+        };
         if self.fulltext.is_some() {
             return format!(
-                "this session has its own stopwords, so searches in table {} would find other rows after a failover. {}",
-                self.table,
+                "this session has its own stopwords, so searches in {table} would find other rows after a failover. {}",
                 Self::STOPWORD_ADVICE
             );
         }
         if self.is_of_new_rows {
             return format!(
-                "the replicas would compute other values for table {} than the primary, because {}",
-                self.table, self.reason
+                "the replicas would compute other values for {table} than the primary, because {}",
+                self.reason
             );
         }
         if self.is_rename {
@@ -436,152 +494,4 @@ impl Divergence {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn an_alter_that_would_give_replicas_different_values_is_detected() {
-        for (clauses, advice) in [
-            (
-                "ADD id BIGINT AUTO_INCREMENT PRIMARY KEY",
-                Some("ALGORITHM=COPY"),
-            ),
-            ("ADD COLUMN (a INT, id SERIAL)", Some("LIKE")),
-            (
-                "ADD id INT /*!50000 SERIAL DEFAULT VALUE */, ALGORITHM = COPY",
-                Some("LIKE"),
-            ),
-            ("CHANGE a b INT AUTO_INCREMENT", Some("UPDATE")),
-            (
-                "ADD x INT AS (a / 7) STORED",
-                Some("div_precision_increment"),
-            ),
-            ("ADD x INT DEFAULT (WEEK(d))", Some("default_week_format")),
-            (
-                "ADD x BLOB AS (AES_ENCRYPT(a, 'k'))",
-                Some("block_encryption_mode"),
-            ),
-            ("ADD x INT DEFAULT (PS_CURRENT_THREAD_ID())", Some("thread")),
-            (
-                "ADD serial INT, ADD a INT AFTER serial, ADD KEY serial (serial)",
-                None,
-            ),
-            (
-                "CHANGE serial serial INT COMMENT 'AUTO_INCREMENT', AUTO_INCREMENT = 5",
-                None,
-            ),
-            ("ADD (", None),
-            ("RENAME COLUMN a TO b, ADD c INT", Some("RENAME COLUMN")),
-            ("RENAME COLUMN a TO b, FORCE", Some("RENAME COLUMN")),
-            ("CHANGE a b INT NOT NULL", Some("RENAME COLUMN")),
-            ("RENAME COLUMN a TO b, ADD KEY (c), LOCK=NONE", None),
-            ("CHANGE a a INT FIRST, FORCE", None),
-        ] {
-            let found = Divergence::find(
-                &format!("ALTER TABLE s.t {clauses}"),
-                &LexOptions::default(),
-            );
-            let said = found
-                .iter()
-                .find(|it| !it.is_remote())
-                .map(|it| it.refusal().contains(advice.unwrap_or_default()));
-            assert_eq!(said, advice.map(|_| true), "{clauses}");
-        }
-    }
-
-    #[test]
-    fn a_stored_value_may_not_depend_on_the_local_time_of_a_timestamp() {
-        for (items, is_refused) in [
-            ("day DATE AS (DATE(at)) STORED", true),
-            (
-                "day DATE GENERATED ALWAYS AS (`At`) VIRTUAL, KEY (id, day)",
-                true,
-            ),
-            ("UNIQUE KEY daily (id, (DATE(at)))", true),
-            ("h INT AS (HOUR(at)), kept INT AS (h) STORED", true),
-            ("gone INT AS (at <=> NULL) STORED", false),
-            ("day DATE AS (DATE(at)), KEY (at)", false),
-            ("day DATE AS (DATE(due)) STORED", false),
-            ("live INT AS (IF(at IS NULL, 1, NULL)) STORED UNIQUE", false),
-            ("gone INT AS (NOT ISNULL(at)) STORED", false),
-            (
-                "day DATE AS (CAST(at AT TIME ZONE '+00:00' AS DATETIME)) STORED",
-                false,
-            ),
-            (
-                "day DATE AS (DATE(at)) STORED COMMENT 'vitrail_one_time_zone'",
-                false,
-            ),
-        ] {
-            let sql = format!("CREATE TABLE t (id INT, at TIMESTAMP, due DATETIME, {items})");
-            let found = Divergence::find(&sql, &LexOptions::default());
-            let queries = Vec::from_iter(found.iter().map(|it| it.table_queries("s").len()));
-            assert_eq!(queries, Vec::from_iter(is_refused.then_some(0)), "{items}");
-        }
-        for sql in [
-            "ALTER TABLE t ADD h INT AS (HOUR(at)) STORED",
-            "CREATE INDEX i ON t ((HOUR(at)))",
-        ] {
-            let found = Divergence::find(sql, &LexOptions::default());
-            let queries = String::from_iter(found.iter().flat_map(|it| it.table_queries("s")));
-            assert!(queries.contains("data_type = 'timestamp'"), "{sql}");
-        }
-    }
-
-    #[test]
-    fn ddl_that_may_build_a_fulltext_index_depends_on_the_sessions_stopwords() {
-        use Fulltext::{Defined, Existing};
-        for (sql, wanted) in [
-            ("CREATE TABLE t (a TEXT, FULLTEXT (a))", Some(Defined)),
-            ("CREATE FULLTEXT INDEX i ON t (a)", Some(Defined)),
-            ("ALTER TABLE t ADD FULLTEXT (a)", Some(Defined)),
-            ("ALTER TABLE t FORCE", Some(Existing)),
-            ("TRUNCATE t", Some(Existing)),
-            ("CREATE TABLE u LIKE t", Some(Existing)),
-            ("CREATE TABLE t (`fulltext` TEXT COMMENT 'FULLTEXT')", None),
-            ("CREATE INDEX i ON t (a)", None),
-            ("DROP TABLE t", None),
-        ] {
-            let found = Divergence::find(sql, &LexOptions::default());
-            let found = found
-                .iter()
-                .find_map(|it| Some((it.table.as_str(), it.fulltext?)));
-            assert_eq!(found, wanted.map(|it| ("t", it)), "{sql}");
-        }
-    }
-
-    #[test]
-    fn a_rename_that_can_crash_mysql_is_detected_for_the_table_that_it_began_with() {
-        for (sql, tables) in [
-            ("RENAME TABLE x TO y, `a-b` TO a_and_b", "a-b"),
-            ("RENAME TABLES `a-b` TO a_and_b", "a-b"),
-            ("ALTER TABLE s.`a-b` ADD c INT, RENAME TO s.a_and_b", "a-b"),
-            ("RENAME TABLE t TO `t-`, `t-` TO t_2", "t"),
-            ("RENAME TABLE t TO `t-`, s.`t-` TO s.t_2", "t"),
-            (
-                "RENAME TABLE `a-b` TO `a_and_b-`, `a_and_b-` TO a_and_b",
-                "",
-            ),
-            ("RENAME TABLE orders TO other.old_orders", ""),
-            ("RENAME TABLE `a-b`", ""),
-        ] {
-            let found = Divergence::find(sql, &LexOptions::default());
-            let renames = found.iter().filter(|it| it.is_rename);
-            assert_eq!(
-                String::from_iter(renames.map(|it| it.table.as_str())),
-                tables,
-                "{sql}"
-            );
-        }
-    }
-
-    #[test]
-    fn a_stored_program_may_add_auto_increment_only_to_its_temporary_tables() {
-        for (table, count) in [("t", 1), ("own", 0)] {
-            let sql = format!(
-                "CREATE PROCEDURE p() BEGIN CREATE TEMPORARY TABLE own (a INT); ALTER TABLE {table} ADD id SERIAL; END"
-            );
-            assert_eq!(Divergence::find(&sql, &LexOptions::default()).len(), count);
-        }
-    }
-}
+mod tests;

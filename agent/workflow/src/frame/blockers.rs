@@ -41,7 +41,7 @@ pub async fn kill(helper: &mut Session, blockers: &[[String; 3]]) {
 
 pub fn blocked_by(blockers: &[[String; 3]]) -> String {
     if blockers.is_empty() {
-        return "the tables could not be locked in time; a backup or a prepared XA transaction may hold them".to_owned();
+        return "the tables could not be locked in time; the server may be overloaded, or a backup or a prepared XA transaction may hold them".to_owned();
     }
     format!("the tables are in use by {}", named(blockers))
 }

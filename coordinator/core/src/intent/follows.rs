@@ -221,7 +221,7 @@ impl<'a> LeaderView<'a> {
             promotable += u32::from(tablet.kind == TabletKind::Replica);
             let report = self.health.answer(&tablet.alias, self.now);
             let why = match report.map(|it| (&it.followed, &it.gtid)) {
-                Some((Some(Followed::Level(at)), Some(gtid))) => {
+                Some((Some(Followed::Level(at) | Followed::LevelForNow(at)), Some(gtid))) => {
                     ends.push((at, gtid.executed.of_server(&follow.id)));
                     continue;
                 }
@@ -263,6 +263,19 @@ impl<'a> LeaderView<'a> {
             all.push("the tablets count different numbers of transactions: delete those whose mysqld has crashed meanwhile".to_owned());
         }
         all
+    }
+
+    /// Refuses to open a set whose old server still takes the writes of privileged users, which would be lost.
+    pub fn require_super_read_only(&self, set: &'a ReplicaSetName) -> Result<(), Refusal> {
+        let mut reports = self.reports(set);
+        if reports.any(|it| matches!(it.followed, Some(Followed::LevelForNow(_)))) {
+            return refuse(
+                "privileged users can still write to the old server: run SET GLOBAL super_read_only = ON there; if it offers only \
+                 read_only, stop those users and add --accept-read-only"
+                    .to_owned(),
+            );
+        }
+        Ok(())
     }
 
     /// Stops following the old server, so that the replica set can choose a primary.

@@ -47,7 +47,8 @@ fn check_format(state: &State) -> Result<(), Refusal> {
     }
 }
 
-/// Refuses rights in unknown keyspaces, because a misspelt name would look like a valid grant.
+/// Refuses rights in unknown keyspaces, because a misspelt name would look like a valid grant. A new user may have them, to
+/// fill a keyspace that a migration is about to create.
 fn check_places<'a>(
     state: &State,
     places: impl Iterator<Item = &'a GrantScope>,
@@ -143,7 +144,6 @@ pub fn create_user(
             "the limit of {USERS_MAX} users is reached: drop some first"
         ));
     }
-    check_places(state, user.grants.keys())?;
     check_bounds(&user)?;
     let key = RecordKey::User(user.name.clone());
     let mut told = format!("user {} may {}", user.name, in_words(user.grants.iter()));

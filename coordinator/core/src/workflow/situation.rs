@@ -95,13 +95,21 @@ impl<'a> Situation<'a> {
 
     /// The report of a replica set's open primary about the workflow's current order.
     pub(crate) fn report(&self, set: &ReplicaSetName) -> Option<&'a WorkflowReport> {
-        let last = self.last_report(set);
-        last.filter(|it| it.order == self.workflow.order)
+        let mut reports = self.open_primary(set)?.workflows.as_ref()?.reports.iter();
+        reports.find(|it| it.id == self.workflow.id && it.order == self.workflow.order)
     }
 
-    /// The same, but possibly about an earlier order. No decision may rely on it.
+    /// The same, but possibly old, or about an earlier order. No decision may rely on it.
     pub(super) fn last_report(&self, set: &ReplicaSetName) -> Option<&'a WorkflowReport> {
-        let mut reports = self.open_primary(set)?.workflows.as_ref()?.reports.iter();
+        let primary = self.state.replica_sets.get(set)?.value.primary.as_ref()?;
+        let mut reports = self
+            .health
+            .get(primary)?
+            .report
+            .workflows
+            .as_ref()?
+            .reports
+            .iter();
         reports.find(|it| it.id == self.workflow.id)
     }
 

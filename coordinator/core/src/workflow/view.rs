@@ -51,11 +51,11 @@ fn sum(reports: &[&WorkflowReport]) -> WorkflowReport {
     }
 }
 
-/// The progress before a request to switch that a primary has not answered yet. A busy copy takes a while to answer, and
-/// the operator needs to know what it is busy with.
+/// The progress that the primaries have last reported, while one has not answered the newest order. A busy copy takes a while
+/// to answer, and the operator needs to know what it is busy with.
 fn before_request(situation: Situation<'_>) -> Option<WorkflowReport> {
     let workflow = situation.workflow;
-    if !workflow.switch_wanted || workflow.phase != Phase::Running {
+    if workflow.phase != Phase::Running {
         return None;
     }
     let sets = sets(situation.state, workflow);

@@ -369,6 +369,9 @@ fn limits(connections: Option<u32>, statements: Option<u32>) -> String {
 }
 
 fn tell(global: &Global, answer: &WriteResponse, text: &str) -> anyhow::Result<()> {
+    for warning in &answer.warnings {
+        output::note(&format!("warning: {warning}"));
+    }
     let written = Written {
         revision: answer.revision,
     };

@@ -1,6 +1,6 @@
 //! `vtctl vschema`: suggests, checks, applies and shows the vschema of a keyspace.
 
-use std::collections::HashMap;
+use std::collections::BTreeMap;
 
 use anyhow::Context as _;
 use clap::Subcommand;
@@ -158,7 +158,7 @@ pub(super) fn read_text(file: &str) -> anyhow::Result<String> {
 }
 
 /// Reads a vschema file, and splits it into one JSON text for each table and one for the keyspace-wide settings.
-pub(super) fn read(file: &str) -> anyhow::Result<HashMap<String, String>> {
+pub(super) fn read(file: &str) -> anyhow::Result<BTreeMap<String, String>> {
     Ok(parse(&read_text(file)?).map_err(|failure| Failure {
         message: format!("{file}: {}", failure.message),
         ..failure
@@ -166,7 +166,7 @@ pub(super) fn read(file: &str) -> anyhow::Result<HashMap<String, String>> {
 }
 
 /// Splits a vschema into one JSON text for each table and one for the keyspace-wide settings.
-fn parse(text: &str) -> Result<HashMap<String, String>, Failure> {
+fn parse(text: &str) -> Result<BTreeMap<String, String>, Failure> {
     let refuse = |what: &str| Failure::new(Kind::Usage, what).next(EXAMPLE);
     let exceeded = |limit: limits::Exceeded| Failure::new(Kind::Usage, limit);
     limits::check_depth(text, 0).map_err(exceeded)?;
@@ -195,7 +195,7 @@ fn parse(text: &str) -> Result<HashMap<String, String>, Failure> {
     {
         return Err(refuse(&format!("'{name}' is not a valid table name")));
     }
-    let mut parts: HashMap<String, String> = tables
+    let mut parts: BTreeMap<String, String> = tables
         .into_iter()
         .map(|(name, spec)| (name, spec.to_string()))
         .collect();

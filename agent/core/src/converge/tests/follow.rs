@@ -35,6 +35,7 @@ impl Host {
         server.replica_semi_sync = false;
         let old = OldServer {
             read_only: true,
+            super_read_only: true,
             replicates: false,
             position: at(900),
         };

@@ -13,16 +13,25 @@ const GEOMETRIES: [&str; 8] = [
     "geomcollection",
 ];
 
-/// What is read about a column from `information_schema.columns`.
-const FIELDS: [&str; 7] = [
-    "column_name",
-    "data_type",
-    "column_type",
-    "collation_name",
-    "extra",
-    "is_nullable",
-    "column_default",
-];
+/// What `extra` ends with if the server's default zone may change its offset.
+const CHANGING_OFFSET: &str = " CHANGING OFFSET";
+
+/// A condition that holds unless the zone of this scope, SESSION or GLOBAL, is known to have a fixed offset.
+pub fn may_change_offset(scope: &str) -> String {
+    let zone = format!("@@{scope}.time_zone");
+    format!(
+        "LEFT({zone}, 1) NOT IN (_ascii'+', _ascii'-') AND IF({zone} = _ascii'SYSTEM', @@system_time_zone, {zone}) <> _ascii'UTC'"
+    )
+}
+
+/// What is read about a column from `information_schema.columns`, and then `others`.
+fn columns_query(others: &[&str], from: &str) -> String {
+    let changes = may_change_offset("GLOBAL");
+    let extra = format!("CONCAT(extra, IF({changes}, _ascii'{CHANGING_OFFSET}', _ascii''))");
+    let fields = ["column_name", "data_type", "column_type", "collation_name"];
+    let rest = [&extra[..], "is_nullable", "column_default"];
+    catalog_query(&[&fields[..], &rest, others].concat(), from)
+}
 
 /// A column of a table, as the server describes it.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -51,6 +60,8 @@ pub struct Column {
     /// Whether it is NOT NULL and has no default. Outside strict mode it then gets [`Column::implicit_value`].
     pub lacks_default: bool,
     pub is_of_view: bool,
+    /// Whether it is a TIMESTAMP, on a server whose default zone may have daylight saving time.
+    pub has_changing_offset: bool,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -236,6 +247,7 @@ impl Column {
             default_expression: None,
             lacks_default: false,
             is_of_view: false,
+            has_changing_offset: data_type == "timestamp" && extra.ends_with(CHANGING_OFFSET),
         }
     }
 
@@ -248,7 +260,7 @@ impl Column {
         );
         let kind = format!("(SELECT table_type FROM information_schema.tables {filter})");
         let from = format!("information_schema.columns {filter} ORDER BY ordinal_position");
-        catalog_query(&[&FIELDS[..], &[&kind]].concat(), &from)
+        columns_query(&[&kind], &from)
     }
 
     /// Two queries about several tables. The first returns the names of those that are not views. The second returns
@@ -262,7 +274,7 @@ impl Column {
         let columns = format!("information_schema.columns {filter} ORDER BY ordinal_position");
         [
             catalog_query(&["table_name"], &stored),
-            catalog_query(&[&FIELDS[..], &[base, "table_name"]].concat(), &columns),
+            columns_query(&[base, "table_name"], &columns),
         ]
     }
 

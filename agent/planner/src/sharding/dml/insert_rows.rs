@@ -6,10 +6,10 @@ use vt_sql::{
 };
 use vt_vschema::{TableVindex, vindex::KeyspaceId};
 
-use crate::sharding::catalog::column::Column;
+use crate::sharding::catalog::column::{Column, ColumnKind};
 use crate::sharding::context::Statement;
 use crate::sharding::refusal::Refusal;
-use crate::sharding::sql::literal::{Key, is_literal, stored_literal};
+use crate::sharding::sql::literal::{Key, adjusted, is_literal, stored_literal};
 use crate::sharding::table::RoutedTable;
 use crate::sharding::table::identity::id_of;
 
@@ -189,14 +189,28 @@ impl<'a> InsertRows<'a> {
     ) -> Result<KeyspaceId, Refusal> {
         let mut found = Vec::new();
         for name in &vindex.columns {
+            let kind = self.column(name).map(|it| it.kind);
             match self.key(statement, row, name) {
-                Key::Nowhere | Key::Anywhere => return Err(Refusal::NoKey(name.clone())),
+                Key::Nowhere | Key::Anywhere => {
+                    let given = self.literal(statement, row, name).zip(kind);
+                    let given = given.filter(|_| !statement.is_strict());
+                    let number = given.and_then(|it| adjusted(it.0, statement.options, it.1));
+                    found.push(Key::Integer(
+                        number.ok_or_else(|| Refusal::NoKey(name.clone()))?,
+                    ));
+                }
                 // MySQL may truncate the value, and the stored prefix would belong in another shard.
                 Key::Text(text) if self.column(name).is_some_and(|it| !it.holds(&text)) => {
                     return Err(Refusal::KeyTooLong(name.clone()));
                 }
                 Key::Null if self.column(name).is_some_and(Column::converts_null) => {
-                    return Err(Refusal::NullKey(name.clone()));
+                    // One row without IGNORE is refused in every mode.
+                    let ignores = matches!(statement.kind(), NodeKind::Insert { ignore: true, .. });
+                    let becomes_zero = ignores || !statement.is_strict() && self.rows.len() > 1;
+                    if !becomes_zero || !matches!(kind, Some(ColumnKind::Integer { .. })) {
+                        return Err(Refusal::NullKey(name.clone()));
+                    }
+                    found.push(Key::Integer(0));
                 }
                 key => found.push(key),
             }

@@ -10,7 +10,7 @@ use crate::sharding::context::Statement;
 use crate::sharding::plan::query::{Item, Query};
 use crate::sharding::refusal::{Refusal, construct};
 use crate::sharding::select::union_types::collated;
-use crate::sharding::sql::literal::{Key, stored_literal};
+use crate::sharding::sql::literal::{Key, adjusted, stored_literal};
 use crate::sharding::table::RoutedTable;
 
 /// The SQL of the value that the column `name` would store for the literal `value`.
@@ -44,6 +44,11 @@ pub fn of(
             string("utf8mb4", &text).into_bytes()
         }
         (_, ColumnKind::Text | ColumnKind::FixedText) if is_quoted => value.to_vec(),
+        _ if !statement.is_strict()
+            && let Some(number) = adjusted(value, statement.options, column.kind) =>
+        {
+            number.to_string().into_bytes()
+        }
         _ => of_other_type(statement, column, value)?,
     })
 }

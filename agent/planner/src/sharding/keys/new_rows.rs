@@ -26,7 +26,7 @@ pub struct NewRow {
 
 pub struct NewRows<'s, 'a> {
     pub table: KeyedTable<'s, 'a>,
-    used: &'s RoutedTable<'s>,
+    pub used: &'s RoutedTable<'s>,
     /// The columns that MySQL sets by itself.
     automatic: Vec<String>,
     pub rows: Vec<NewRow>,

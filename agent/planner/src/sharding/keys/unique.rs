@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use vt_sql::{
-    LexOptions,
+    IgnoreCase, LexOptions,
     splice::{qualified, quoted, quoted_name},
     value::Form,
 };
@@ -13,8 +13,9 @@ use super::new_rows::{NewRow, NewRows, Stored, exact};
 use crate::sharding::catalog::Shard;
 use crate::sharding::catalog::column::Column;
 use crate::sharding::catalog::keys::UniqueKey;
+use crate::sharding::catalog::sequence::Sequence;
 use crate::sharding::limits::KEYS_PER_STATEMENT;
-use crate::sharding::plan::key_steps::{KeyValues, UniqueCheck, UniqueSearch};
+use crate::sharding::plan::key_steps::{KeyIds, KeyValues, UniqueCheck, UniqueSearch};
 use crate::sharding::plan::moves::MovingRows;
 use crate::sharding::plan::query::{Item, Query, by_set};
 use crate::sharding::plan::{Answer, Part, StepKind, WriteStep};
@@ -139,7 +140,7 @@ impl UniqueSearch {
     }
 }
 
-/// Whether the row may have the values of another row in this key. A generated id is new in all shards.
+/// Whether the row may have the values of another row in this key. For generated ids see [`KeyIds`].
 fn needs_check(new: &NewRows<'_, '_>, row: &NewRow, key: &UniqueKey) -> bool {
     let is_trusted = |it: &String| row.trusts(it) && !new.is_automatic(it);
     let mut columns = key.columns.iter();
@@ -162,9 +163,64 @@ pub fn step(new: &NewRows<'_, '_>, key: &UniqueKey) -> Result<Option<WriteStep>,
     Ok(Some(WriteStep::new(kind, false)))
 }
 
+/// The step that checks the generated ids in a key, should the INSERT store them late.
+pub fn late_step(new: &NewRows<'_, '_>, key: &UniqueKey) -> Result<Option<WriteStep>, Refusal> {
+    let Some((_, at)) = sequence_in(new, key) else {
+        return Ok(None);
+    };
+    let generated = Vec::from_iter(new.rows.iter().filter(|it| !needs_check(new, it, key)));
+    // The columns before the id only let MySQL use the index.
+    let mut names = &key.columns[..=at];
+    for row in &generated {
+        if matches!(new.stored(row, names)?, Stored::Unknown(_)) {
+            names = &key.columns[at..=at];
+        }
+    }
+    let mut rows = Vec::new();
+    for row in generated {
+        if let Stored::Values(values) = new.stored(row, names)? {
+            rows.push((row.shard, values));
+        }
+    }
+    if rows.is_empty() {
+        return Ok(None);
+    }
+    let check = UniqueCheck {
+        rows,
+        ids: Some(KeyIds::Generated),
+        ..empty_check(new, key, names)?
+    };
+    let kind = StepKind::Unique(Box::new(check));
+    Ok(Some(WriteStep::new(kind, false)))
+}
+
+/// The table's sequence and the index of its column in the key, if the key has that column.
+fn sequence_in(new: &NewRows<'_, '_>, key: &UniqueKey) -> Option<(Sequence, usize)> {
+    let (sequence, column) = new.used.sequence(new.table.statement)?;
+    let mut names = key.columns.iter();
+    Some((sequence, names.position(|it| it.eq_ignore_case(&column))?))
+}
+
+fn empty_check(
+    new: &NewRows<'_, '_>,
+    key: &UniqueKey,
+    names: &[String],
+) -> Result<UniqueCheck, Refusal> {
+    let (table, shards) = (&new.table, new.table.keyspace.shards);
+    let used = new.rows.iter().map(|it| &shards[it.shard]);
+    Ok(UniqueCheck {
+        arrivals: MovingRows::new((table.keyspace.name, &table.name), used),
+        search: UniqueSearch::new(shards, &table.name, &key.name, table.find(names)?),
+        rows: Vec::new(),
+        queries: Vec::new(),
+        is_upsert: table.statement.is_upsert(),
+        ids: sequence_in(new, key).map(|(sequence, at)| KeyIds::Given(sequence, at)),
+    })
+}
+
 fn check(new: &NewRows<'_, '_>, key: &UniqueKey) -> Result<UniqueCheck, Refusal> {
     let table = &new.table;
-    let (shards, columns) = (table.keyspace.shards, table.find(&key.columns)?);
+    let (shards, empty) = (table.keyspace.shards, empty_check(new, key, &key.columns)?);
     let (mut rows, mut computed) = (Vec::new(), BTreeMap::<_, Vec<_>>::new());
     for row in new.rows.iter().filter(|it| needs_check(new, it, key)) {
         match new.stored(row, &key.columns)? {
@@ -200,13 +256,10 @@ fn check(new: &NewRows<'_, '_>, key: &UniqueKey) -> Result<UniqueCheck, Refusal>
             queries.push((index, Query::of_parts(vec![part], items)));
         }
     }
-    let used = new.rows.iter().map(|it| &shards[it.shard]);
     Ok(UniqueCheck {
-        arrivals: MovingRows::new((table.keyspace.name, &table.name), used),
-        search: UniqueSearch::new(shards, &table.name, &key.name, columns),
         rows,
         queries,
-        is_upsert: table.statement.is_upsert(),
+        ..empty
     })
 }
 

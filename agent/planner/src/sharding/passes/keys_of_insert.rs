@@ -222,6 +222,7 @@ pub fn check(insert: &Insert<'_, '_>, given: &mut InsertRows<'_>) -> PassResult 
             step.inserts_one = is_upsert && insert.statement.catalog.repeats_upserts();
             step
         }));
+        steps.extend(unique::late_step(&new, key)?);
     }
     // The write runs first, because MySQL reports a duplicate key or a bad value before a missing parent.
     steps.extend(missing.map(|it| WriteStep::new(StepKind::Fail(it), false)));

@@ -8,7 +8,7 @@ use crate::sharding::plan::Route;
 use crate::sharding::refusal::construct;
 use crate::sharding::select::target::Target;
 use crate::sharding::select::{
-    automatic_keys, hidden_members, hints, lists, reduce, repeated_hour,
+    automatic_keys, hidden_members, hints, lists, reduce, repeated_hour, stored_dates,
 };
 use crate::sharding::table::RoutedTable;
 
@@ -60,6 +60,18 @@ pub fn lists<'a>(statement: &Statement<'a>, all: &mut [RoutedTable<'a>]) -> Pass
         lists::divide(statement, table);
     }
     Ok(Unchanged)
+}
+
+pub fn stored_dates<'a>(statement: &Statement<'a>, all: &mut [RoutedTable<'a>]) -> PassResult {
+    stored_dates::guard(statement, all);
+    Ok(Unchanged)
+}
+
+pub fn repeated_hour<'a>(statement: &Statement<'a>, all: &mut [RoutedTable<'a>]) -> PassResult {
+    if !reduce::is_spread(all) {
+        return Ok(Unchanged);
+    }
+    rewritten(repeated_hour::with_local_order(statement, all))
 }
 
 pub fn reduce<'a>(statement: &Statement<'a>, all: &mut [RoutedTable<'a>]) -> PassResult {

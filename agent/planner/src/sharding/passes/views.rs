@@ -1,13 +1,12 @@
 //! Expands views. Each shard's view covers only its own rows, which gives wrong results for groups, limits and joins.
 //! So the view's name is replaced by its query, and a write through a view goes to the base table.
 
+mod writes;
+
 use vt_sql::{
-    ClientCharset, IgnoreCase, LexOptions, Lexer, Span, TokenKind,
+    ClientCharset, LexOptions, Lexer, TokenKind,
     splice::{Splices, quoted},
-    syntax::{
-        Literal, NodeId, NodeKind,
-        names::{Owner, Source},
-    },
+    syntax::{Literal, NodeId, NodeKind},
 };
 
 use super::pass::{PassOutcome::Unchanged, PassResult, rewritten};
@@ -16,9 +15,9 @@ use crate::sharding::context::Statement;
 use crate::sharding::refusal::{Refusal, construct};
 use crate::sharding::select::listing::{combines_rows, outermost_block};
 use crate::sharding::select::scan::lock;
-use crate::sharding::sql::clauses::has_subquery;
+use crate::sharding::select::union_types::{Usage, usage};
 use crate::sharding::sql::select_item::{keep_names, value_of};
-use crate::sharding::table::{RoutedTable, details, kept_view, path, unqualify};
+use crate::sharding::table::{RoutedTable, details, kept_view, unqualify};
 
 /// Replaces each view in the statement by its query. Views inside those queries are replaced in a later run.
 pub fn run<'a>(statement: &Statement<'a>, all: &mut [RoutedTable<'a>]) -> PassResult {
@@ -53,7 +52,7 @@ pub fn run<'a>(statement: &Statement<'a>, all: &mut [RoutedTable<'a>]) -> PassRe
         } else if table.is_unlisted() {
             // Write to the base table. A view with its own vschema entry is written through each shard's view.
             check_strings(statement, table, view)?;
-            return rewritten(written_through(statement, table, view)?);
+            return rewritten(writes::written_through(statement, table, view)?);
         }
     }
     if views.is_empty() {
@@ -132,6 +131,7 @@ fn with_own_collation(
     {
         return Ok(view.query.clone());
     }
+    check_binary_session(statement, table, view)?;
     let charset = collation.split('_').next().unwrap_or_default();
     statement.reparse(&view.query, |query| {
         let (tree, mut splices) = (query.tree, Splices::default());
@@ -160,6 +160,39 @@ fn with_own_collation(
         }
         Ok(splices.apply(query.sql).bytes)
     })
+}
+
+/// MySQL compares a string of the view with one of the query by the session's collation if that is a binary one. A
+/// collation that the view's string is given would win instead.
+fn check_binary_session(
+    statement: &Statement<'_>,
+    table: &RoutedTable<'_>,
+    view: &View,
+) -> Result<(), Refusal> {
+    let tree = statement.tree;
+    let is_binary = |it: &str| it.ends_with("_bin");
+    if !statement.catalog.collation().is_some_and(is_binary) || is_binary(&view.collation) {
+        return Ok(());
+    }
+    let is_string = |query: &Statement<'_>, node| {
+        let mut nodes = query.tree.descendants(node);
+        nodes.any(|it| query.tree.kind(it) == NodeKind::Literal(Literal::Text))
+    };
+    let computed = statement.reparse(&view.query, |query| {
+        let mut lists = query.tree.descendants(query.tree.root());
+        let list = lists.find(|it| query.tree.kind(*it) == NodeKind::SelectList);
+        let items = list.into_iter().flat_map(|it| query.tree.children(it));
+        Ok(Vec::from_iter(items.map(|it| is_string(query, it))))
+    })?;
+    let columns = table.columns(statement).iter().zip(computed);
+    let mut columns = columns.filter(|it| it.1 && it.0.collation == view.collation);
+    match columns.find(|it| usage(statement, &it.0.name) == Usage::Computed) {
+        Some((column, _)) if is_string(statement, tree.root()) => construct(format!(
+            "comparing column {} of a view, which computes it from strings, in a session with a binary collation; use the view's, {}",
+            column.name, view.collation
+        )),
+        _ => Ok(()),
+    }
 }
 
 fn is_merged(view: &Statement<'_>) -> bool {
@@ -246,182 +279,4 @@ fn sort_keys(query: &Statement<'_>) -> Option<Vec<(usize, Vec<u8>)>> {
         .flat_map(|it| tree.children(it))
         .map(key)
         .collect()
-}
-
-/// A view over a single table, which writes can go through.
-struct Updatable {
-    /// The base table's name, qualified by its keyspace.
-    table: Vec<u8>,
-    /// The base table's column for each column of the view; `None` for a computed one.
-    columns: Vec<Option<Vec<u8>>>,
-    /// The view's WHERE condition, with `alias` as the table's name.
-    condition: Option<Vec<u8>>,
-}
-
-impl Updatable {
-    fn of(query: &Statement<'_>, alias: &[u8]) -> Option<Self> {
-        let tree = query.tree;
-        let (block, [table]) = (outermost_block(query)?, &query.names.tables[..]) else {
-            return None;
-        };
-        let is_plain = tree.is_distinct(block.node) == Some(false)
-            && matches!(table.source, Source::Stored { .. })
-            && tree
-                .child(block.query, |it| matches!(it, NodeKind::Limit { .. }))
-                .is_none()
-            && !has_subquery(tree, tree.root())
-            && !combines_rows(query, block);
-        let items = tree.children(tree.child(block.node, |it| it == NodeKind::SelectList)?);
-        let condition = tree
-            .child(block.node, |it| it == NodeKind::Where)
-            .and_then(|it| tree.children(it).next());
-        let condition = condition.map(|condition| {
-            let mut splices = Splices::default();
-            for node in tree
-                .descendants(condition)
-                .filter(|it| tree.kind(*it) == NodeKind::Column)
-            {
-                let name = query.column_name(node).unwrap_or_default();
-                splices.replace(tree.span(node), [alias, b".", &quoted(&name)].concat());
-            }
-            splices.within(query.sql, tree.span(condition)).bytes
-        });
-        is_plain.then(|| Updatable {
-            table: path(query, table.node).of(query.sql).to_vec(),
-            columns: items
-                .map(|it| Some(quoted(&query.column_name(value_of(tree, it))?)))
-                .collect(),
-            condition,
-        })
-    }
-}
-
-/// Why a write cannot go through the view.
-fn obstacle(
-    statement: &Statement<'_>,
-    table: &RoutedTable<'_>,
-    view: &View,
-) -> Result<Option<&'static str>, Refusal> {
-    let Statement { tree, names, .. } = statement;
-    let child = |kind| tree.child(tree.root(), |it| it == kind);
-    let is_joined = names.block(names.table(table.id).block).tables.len() > 1
-        || child(NodeKind::Targets).is_some();
-    let is_insert = statement.is_insert();
-    let assigned = child(NodeKind::Assignments)
-        .into_iter()
-        .flat_map(|it| tree.children(it));
-    let values = assigned
-        .filter_map(|it| tree.children(it).last())
-        .chain(child(NodeKind::Values));
-    let is_limited = tree
-        .child(tree.root(), |it| matches!(it, NodeKind::Limit { .. }))
-        .is_some()
-        && child(NodeKind::OrderBy).is_none();
-    Ok(if view.has_check_option || view.is_read_only {
-        Some("which has a CHECK OPTION or ALGORITHM=TEMPTABLE")
-    } else if is_joined || child(NodeKind::OnDuplicate).is_some() {
-        Some("with a join or ON DUPLICATE KEY UPDATE")
-    } else if is_insert
-        && values
-            .flat_map(|it| tree.descendants(it))
-            .any(|it| tree.kind(it) == NodeKind::Column)
-    {
-        Some("with a column reference in an inserted value")
-    } else if is_limited
-        && statement.reparse(&view.query, |it| Ok(sort_keys(it)))? != Some(Vec::new())
-    {
-        Some("with a LIMIT that relies on the view's order")
-    } else {
-        None
-    })
-}
-
-/// Rewrites an INSERT, UPDATE or DELETE on a view as one on its base table.
-fn written_through(
-    statement: &Statement<'_>,
-    table: &RoutedTable<'_>,
-    view: &View,
-) -> Result<Vec<u8>, Refusal> {
-    let Statement { tree, names, .. } = statement;
-    let (root, used) = (tree.root(), names.table(table.id));
-    let child = |kind| tree.child(root, |it| it == kind);
-    let refuse = |why: &str| {
-        let name = String::from_utf8_lossy(&table.name);
-        Refusal::Construct(format!(
-            "a write through the view {name}, {why}; write to its base table"
-        ))
-    };
-    if let Some(why) = obstacle(statement, table, view)? {
-        return Err(refuse(why));
-    }
-    let alias = alias(statement, table);
-    let base = statement.reparse(&view.query, |query| Ok(Updatable::of(query, &alias)))?;
-    let base = base.ok_or_else(|| refuse("which joins, groups or limits rows"))?;
-    let shown = table.columns(statement);
-    let column = |index: Option<usize>| {
-        let found = index.and_then(|it| base.columns.get(it)?.as_deref());
-        found.ok_or_else(|| refuse("with a column that the view computes or does not have"))
-    };
-    let renamed = |node: NodeId| {
-        let name = statement.column_name(node).unwrap_or_default();
-        column(shown.iter().position(|it| it.name.eq_ignore_case(&name)))
-    };
-    let mut splices = Splices::default();
-    if matches!(tree.kind(root), NodeKind::Insert { .. }) {
-        let items = |kind| child(kind).into_iter().flat_map(|it| tree.children(it));
-        let (listed, assigned) = (items(NodeKind::Columns), items(NodeKind::Assignments));
-        for node in listed.chain(assigned.filter_map(|it| tree.children(it).next())) {
-            splices.replace(tree.span(node), renamed(node)?);
-        }
-        let mut target = base.table.clone();
-        if splices.is_empty() && child(NodeKind::Columns).is_none() {
-            let all = (0..shown.len())
-                .map(|it| column(Some(it)))
-                .collect::<Result<Vec<_>, _>>()?;
-            target.extend([b" (", &all.join(&b", "[..])[..], b")"].concat());
-        }
-        splices.replace(path(statement, used.node), target);
-        return Ok(splices.apply(statement.sql).bytes);
-    }
-    for found in &names.columns {
-        // A column name that the view lacks must not resolve to a column of the base table.
-        if found.owner == Owner::Table(table.id)
-            || found.owner == Owner::Unknown && found.block == used.block
-        {
-            splices.replace(
-                tree.span(found.node),
-                [&alias[..], b".", renamed(found.node)?].concat(),
-            );
-        }
-    }
-    splices.replace(
-        tree.span(used.node),
-        [&base.table[..], b" AS ", &alias].concat(),
-    );
-    if let Some(condition) = &base.condition {
-        add_condition(statement, condition, &mut splices)?;
-    }
-    Ok(splices.apply(statement.sql).bytes)
-}
-
-/// Adds a view's WHERE to that of an UPDATE or DELETE.
-fn add_condition(
-    statement: &Statement<'_>,
-    condition: &[u8],
-    splices: &mut Splices,
-) -> Result<(), Refusal> {
-    let tree = statement.tree;
-    let child = |kind| tree.child(tree.root(), |it| it == kind);
-    if let Some(own) = child(NodeKind::Where).and_then(|it| tree.children(it).next()) {
-        let Span { start, end } = tree.span(own);
-        splices.insert(start, [b" (", condition, b") AND ("].concat());
-        splices.insert(end, ")");
-    } else {
-        let last = child(NodeKind::Assignments).or(child(NodeKind::From));
-        splices.insert(
-            tree.span(last.ok_or(Refusal::Confused)?).end,
-            [b" WHERE ", condition].concat(),
-        );
-    }
-    Ok(())
 }

@@ -4,6 +4,7 @@ use super::moves::MovingRows;
 use super::query::Query;
 use crate::sharding::catalog::Shard;
 use crate::sharding::catalog::column::Column;
+use crate::sharding::catalog::sequence::Sequence;
 
 /// The values of a key as literals.
 pub type KeyValues = Vec<Vec<u8>>;
@@ -29,6 +30,24 @@ pub struct UniqueCheck {
     pub is_upsert: bool,
     /// A value that this transaction has deleted in another shard has moved, as its row would by an UPDATE.
     pub arrivals: MovingRows,
+    /// Set if a sequence fills a column of the key.
+    pub ids: Option<KeyIds>,
+}
+
+impl UniqueCheck {
+    /// Whether the check is needed only if the INSERT has stored its generated ids late.
+    pub fn is_for_late_ids(&self) -> bool {
+        self.ids == Some(KeyIds::Generated)
+    }
+}
+
+/// Where the ids in a key come from. A generated id that is stored soon needs no check, because a write of the same id
+/// waits that long before it searches. So one of the two always finds the other's row.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum KeyIds {
+    /// From the client, in the column with this index in the key.
+    Given(Sequence, usize),
+    Generated,
 }
 
 /// The write of one row of a statement with IGNORE.

@@ -1,30 +1,93 @@
 //! The hour that repeats when daylight saving time ends. A union of shards keeps only the local time of a TIMESTAMP, so
-//! a join or a group would take two instants for one.
+//! a join or a group would take two instants for one, and a comparison or a window could mistake their order.
 
 use std::collections::BTreeMap;
 
 use vt_sql::{
-    splice::quoted_name,
-    syntax::{NodeId, NodeKind, Operator},
+    splice::{Splices, quoted_name},
+    syntax::{
+        NodeId, NodeKind, Operator,
+        names::{Block, Source},
+    },
     value::{Form, is_ambiguous_time},
 };
 
 use super::columns::ColumnResolver;
 use super::scan::Scan;
-use crate::sharding::catalog::column::Column;
+use crate::sharding::catalog::column::{Column, may_change_offset};
 use crate::sharding::context::Statement;
 use crate::sharding::plan::query::{Item, Query, by_set};
 use crate::sharding::refusal::{Refusal, construct};
 use crate::sharding::route::derived::TableColumn;
-use crate::sharding::route::whole_groups::group_keys;
+use crate::sharding::route::whole_groups::{group_keys, key_of, own_order};
+use crate::sharding::sql::select_item::value_of;
 use crate::sharding::table::{RoutedTable, routed};
 
-/// A condition that holds unless the session's zone is known to have a fixed offset.
-pub const MAY_CHANGE_OFFSET: &str = "LEFT(@@time_zone, 1) NOT IN ('+', '-') \
-    AND IF(@@time_zone = 'SYSTEM', @@system_time_zone, @@time_zone) <> 'UTC'";
+/// Whether the column is a TIMESTAMP, and the session's zone may have such an hour.
+pub fn may_repeat(statement: &Statement<'_>, column: &Column) -> bool {
+    let is_fixed = statement.catalog.has_fixed_offset();
+    column.form == Form::Timestamp && is_fixed.map_or(column.has_changing_offset, |it| !it)
+}
 
-/// Refuses a query that joins or groups by TIMESTAMP columns, if two of their instants have one local time.
+fn is_possible(statement: &Statement<'_>, all: &[RoutedTable<'_>]) -> bool {
+    let mut columns = all.iter().flat_map(|it| it.columns(statement));
+    columns.any(|it| may_repeat(statement, it))
+}
+
+/// Makes a page sort a TIMESTAMP by its local time, if the shards cannot send its instant. Otherwise they might cut the
+/// page in another order than the answering server, so that pages skip rows.
+pub fn with_local_order(statement: &Statement<'_>, all: &[RoutedTable<'_>]) -> Option<Vec<u8>> {
+    if !is_possible(statement, all) {
+        return None;
+    }
+    let (tree, mut splices) = (statement.tree, Splices::default());
+    for block in &statement.names.blocks {
+        let limit = tree.child(block.query, |it| matches!(it, NodeKind::Limit { .. }));
+        let sorts = limit.and(own_order(tree, block)).into_iter();
+        let keys = sorts.flat_map(|it| tree.children(it));
+        for key in keys.filter_map(|it| tree.children(it).next()) {
+            let column = TableColumn::of(statement, key_of(statement, block, key));
+            if let Some(column) = column.filter(|it| lacks_instant(statement, all, block, it)) {
+                let local = [&column.text(statement)[..], b" + 0"].concat();
+                splices.replace(tree.span(key), local);
+            }
+        }
+    }
+    (!splices.is_empty()).then(|| splices.apply(statement.sql).bytes)
+}
+
+fn lacks_instant(
+    statement: &Statement<'_>,
+    all: &[RoutedTable<'_>],
+    block: &Block,
+    column: &TableColumn,
+) -> bool {
+    let Statement { tree, names, .. } = statement;
+    let stored = column.stored(statement, all);
+    if !stored.is_some_and(|it| may_repeat(statement, it)) {
+        return false;
+    }
+    let is_distinct = tree.is_distinct(block.node) == Some(true);
+    let Source::Query { definition, .. } = names.table(column.table).source else {
+        return is_distinct && block.tables.len() > 1;
+    };
+    let uses = names.tables.iter().filter(
+        |it| matches!(it.source, Source::Query { definition: other, .. } if other == definition),
+    );
+    let source = column.source(statement, all);
+    is_distinct
+        || uses.count() > 1
+        || tree
+            .child(definition, |it| it == NodeKind::Columns)
+            .is_some()
+        || source.is_none_or(|it| routed(all, it.table).is_none())
+}
+
+/// Refuses a query that compares the values of TIMESTAMP columns with each other, if their local times would mislead it.
 pub fn check(statement: &Statement<'_>, all: &[RoutedTable<'_>]) -> Result<(), Refusal> {
+    if !is_possible(statement, all) {
+        return Ok(());
+    }
     let resolver = ColumnResolver { statement, all };
     let timestamp = |node: NodeId| {
         let (table, column) = resolver.stored(node).or_else(|| {
@@ -34,48 +97,76 @@ pub fn check(statement: &Statement<'_>, all: &[RoutedTable<'_>]) -> Result<(), R
         })?;
         (column.form == Form::Timestamp).then_some((routed(all, table)?, column))
     };
-    let mut columns = all.iter().flat_map(|it| it.columns(statement));
-    if !columns.any(|it| it.form == Form::Timestamp) {
-        return Ok(());
-    }
-    for nodes in equated(statement) {
-        let Some(columns) = nodes.into_iter().map(timestamp).collect::<Option<Vec<_>>>() else {
+    for (nodes, needs_order) in compared(statement) {
+        let count = nodes.len();
+        let columns = Vec::from_iter(nodes.into_iter().filter_map(timestamp));
+        // The shards compare the columns of one row themselves.
+        let is_in_a_row = count > 1 && columns.iter().all(|it| it.0.id == columns[0].0.id);
+        if columns.is_empty() || is_in_a_row {
             continue;
-        };
-        let zone = format!("SELECT 1 FROM DUAL WHERE {MAY_CHANGE_OFFSET}");
+        }
+        let zone = format!("SELECT 1 FROM DUAL WHERE {}", may_change_offset("SESSION"));
         let zone = Query::new(zone.into(), vec![item("zone")]);
         if statement.questions.rows(zone)?.is_empty() {
             return Ok(());
         }
         let mut instants = BTreeMap::new();
         for (table, column) in columns.into_iter().filter(|it| !it.0.shards.is_empty()) {
-            for row in statement.questions.rows(query(statement, table, column))? {
-                if *instants.entry(&row[0]).or_insert(&row[1]) != &row[1] {
-                    return construct(format!(
-                        "a join or GROUP BY on column {} over several shards, which has two instants with one local time, in the \
-                         hour that repeats when clocks go back; use SET time_zone = '+00:00'",
-                        column.name
-                    ));
-                }
+            let mut rows = statement
+                .questions
+                .rows(query(statement, table, column))?
+                .iter();
+            if rows.any(|row| *instants.entry(&row[0]).or_insert(&row[1]) != &row[1])
+                || needs_order && !instants.values().is_sorted_by_key(|it| (it.len(), *it))
+            {
+                return construct(format!(
+                    "a join, GROUP BY or window on column {} over several shards, which has values from both passes of the \
+                     hour that repeats when clocks go back; use SET time_zone = '+00:00'",
+                    column.name
+                ));
             }
         }
     }
     Ok(())
 }
 
-/// The expressions whose values are compared with each other: each key of GROUP BY, and the two sides of each `=`.
-fn equated(statement: &Statement<'_>) -> Vec<Vec<NodeId>> {
+/// The expressions whose values are compared with each other, and whether their order matters.
+fn compared(statement: &Statement<'_>) -> Vec<(Vec<NodeId>, bool)> {
+    use Operator::{Equal, Greater, GreaterEqual, Less, LessEqual, NotEqual, NullSafeEqual};
     let tree = statement.tree;
     let blocks = statement.names.blocks.iter();
     let keys = blocks.filter_map(|it| group_keys(statement, it)).flatten();
-    let equations = tree.descendants(tree.root()).filter(|it| {
-        matches!(
-            tree.kind(*it),
-            NodeKind::Operator(Operator::Equal | Operator::NullSafeEqual)
-        )
-    });
-    let sides = equations.map(|it| tree.children(it).collect());
-    keys.map(|it| vec![it]).chain(sides).collect()
+    let mut all = Vec::from_iter(keys.map(|it| (vec![it], false)));
+    let listed = |query: NodeId| {
+        let mut lists = tree.descendants(query);
+        let list = lists.find(|it| tree.kind(*it) == NodeKind::SelectList)?;
+        Some(value_of(tree, tree.children(list).next()?))
+    };
+    for node in tree.descendants(tree.root()) {
+        let children = || tree.children(node);
+        match tree.kind(node) {
+            NodeKind::Operator(Equal | NullSafeEqual | NotEqual) => {
+                all.push((children().collect(), false))
+            }
+            NodeKind::Operator(Less | LessEqual | Greater | GreaterEqual)
+            | NodeKind::Between { .. } => all.push((children().collect(), true)),
+            NodeKind::In { .. } => {
+                let inner = children().last().and_then(listed);
+                all.extend(
+                    inner
+                        .zip(children().next())
+                        .map(|it| (vec![it.0, it.1], false)),
+                );
+            }
+            NodeKind::PartitionBy => all.extend(children().map(|it| (vec![it], false))),
+            NodeKind::Window => {
+                let sorts = tree.items(node, NodeKind::OrderBy);
+                all.extend(sorts.map(|it| (tree.children(it).take(1).collect(), true)));
+            }
+            _ => {}
+        }
+    }
+    all
 }
 
 fn item(name: &str) -> Item {

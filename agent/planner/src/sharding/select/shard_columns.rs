@@ -50,9 +50,15 @@ pub fn of_table(
         let (owner, column) = resolver.stored(statement.tree.children(*call).last()?)?;
         (owner == table.id).then(|| copied(*call, column))
     });
+    let defaults = Vec::from_iter(defaults);
+    if !defaults.is_empty() && statement.names.table(table.id).null_supplied {
+        return construct(
+            "DEFAULT() of a column on the optional side of an outer join, over several shards; write the value itself",
+        );
+    }
     let scores = text_search::scores(statement, table)?.into_iter();
     let scores = scores.map(|it| copied(it, &Column::of_type("", "double", "double")));
-    let mut all = Vec::from_iter(defaults.chain(scores));
+    let mut all = Vec::from_iter(defaults.into_iter().chain(scores));
     let is_required = !all.is_empty();
     let instants = Instant::all_of(resolver, block).into_iter();
     all.extend(

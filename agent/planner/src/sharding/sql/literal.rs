@@ -118,7 +118,9 @@ impl<'a> Literals<'a> {
         let text = self.tree.span(self.tree.bare(node)).of(self.sql);
         let mut key = match (kind, self.read(node, kind)) {
             (ColumnKind::Integer { min, max }, key @ (Key::Nowhere | Key::Anywhere)) => {
-                rounded(text).map_or(key, |it| within(it, min, max))
+                let quoted = || leading_number(&string_of(text, self.options)?).filter(|it| it.1);
+                let number = rounded(text).or_else(|| Some(quoted()?.0));
+                number.map_or(key, |it| within(it, min, max))
             }
             _ if kind.is_string() && is_stored_as_written(text) => Key::Text(text.into()),
             (_, key) => key,
@@ -158,6 +160,50 @@ fn rounded(text: &[u8]) -> Option<i128> {
     } else {
         number.round()
     } as i128)
+}
+
+/// The value of the text, if it is one string.
+fn string_of<'a>(text: &'a [u8], options: &LexOptions) -> Option<Cow<'a, [u8]>> {
+    let token = Lexer::new(text, options).next()?;
+    match token.kind {
+        TokenKind::Text if token.span.end == text.len() => Some(string_value(text, options)),
+        // The router's own literals have an introducer.
+        _ if text.starts_with(b"_utf8mb4") => Some(joined(text, options)?.0.into()),
+        _ => None,
+    }
+}
+
+/// The number with which a string begins, rounded as an integer column does, and whether that is the whole string.
+/// `None` if it has an exponent or is very long, or if MySQL may skip what comes before it.
+fn leading_number(text: &[u8]) -> Option<(i128, bool)> {
+    let text = str::from_utf8(text).ok()?.trim_matches(' ');
+    let unsigned = text.strip_prefix(['+', '-']).unwrap_or(text);
+    let digits = |it: &str| it.len() - it.trim_start_matches(|it: char| it.is_ascii_digit()).len();
+    let (whole, rest) = unsigned.split_at(digits(unsigned));
+    let behind_point = rest.strip_prefix('.').unwrap_or(rest);
+    let (fraction, rest) = behind_point.split_at(digits(behind_point));
+    if whole.len() + fraction.len() > DIGITS_MAX - 1 && !fraction.is_empty()
+        || rest.starts_with(|it: char| "eE".contains(it) || it.is_control())
+    {
+        return None;
+    }
+    let size = format!("0{whole}").parse::<i128>().ok()? + i128::from(fraction >= "5");
+    let is_whole = rest.is_empty() && !whole.is_empty();
+    Some((if text.starts_with('-') { -size } else { size }, is_whole))
+}
+
+/// What an integer column stores, with IGNORE or outside strict mode, for a literal that it cannot hold.
+pub fn adjusted(literal: &[u8], options: &LexOptions, kind: ColumnKind) -> Option<i128> {
+    let ColumnKind::Integer { min, max } = kind else {
+        return None;
+    };
+    let number = match string_of(literal, options) {
+        Some(text) => leading_number(&text)?.0,
+        None => {
+            rounded(literal).or_else(|| leading_number(literal).filter(|it| it.1).map(|it| it.0))?
+        }
+    };
+    Some(number.clamp(min, max))
 }
 
 /// Like `Literals::stored`, for SQL text that consists of one literal.

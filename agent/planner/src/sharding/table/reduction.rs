@@ -22,6 +22,8 @@ pub struct Reduction {
     pub has_long_list: bool,
     /// Whether the result is correct only with these conditions. Otherwise they are just an optimization.
     pub is_required: bool,
+    /// Conditions that hold for every row, or else raise an error.
+    pub guards: Vec<Vec<u8>>,
     /// Set if a probe has read all rows of the table that the statement can need.
     pub known_rows: Option<KnownRows>,
 }

@@ -174,6 +174,9 @@ fn show_step(step: &StepKind) -> String {
         StepKind::Leave(it) => format!("after the commit: {}\n", it.vindex),
         StepKind::TakeOver { old: it, .. } => format!("takes over: {}\n", it.vindex),
         StepKind::Moved(it) => line("moved: ", &it.table),
+        StepKind::Unique(it) if it.is_for_late_ids() => {
+            line("if late, check ", it.search.key.as_bytes())
+        }
         StepKind::Unique(it) => {
             format!(
                 "check unique key {}: {} rows\n",

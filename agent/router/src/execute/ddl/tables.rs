@@ -17,7 +17,7 @@ use super::{DdlRun, Defined, run_own_ddl, warning};
 use crate::backend::Failure;
 
 use crate::catalog::Home;
-use crate::catalog::sequences::lease;
+use crate::catalog::sequences::LEASE;
 use crate::definitions::{Inspector, VschemaSteps, send_change};
 use crate::error::RouterError;
 use crate::execute::sequences::{Sequences, counter_of};
@@ -439,7 +439,7 @@ impl<'a> DdlRun<'_, 'a> {
                     };
                     self.sequences().raise_above(&sequence, next - 1).await?;
                     if changes.verb == Verb::AlterTable {
-                        sleep(lease(sequence.kind)).await;
+                        sleep(LEASE).await;
                     }
                 }
                 (Some(_), _) => {}

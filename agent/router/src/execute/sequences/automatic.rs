@@ -4,6 +4,7 @@
 //! A counter can always be rebuilt from MySQL's own counters in the shards, which are above every id stored there.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use vt_planner::sharding::{Catalog, NEUTRAL_SCHEMA, Part, Sequence, Shard};
 use vt_sql::{splice::qualified, value::hex};
@@ -13,11 +14,11 @@ use super::Sequences;
 use crate::backend::Failure;
 use crate::backend::own_account::{OwnAccount, if_table_exists, number};
 use crate::catalog::is_open;
-use crate::catalog::sequences::lease;
+use crate::catalog::sequences::{TIME_TO_STORE, lease_of_many};
 use crate::error::RouterError;
 
 pub const COUNTER_TABLE: &[u8] = vt_planner::sharding::COUNTER_TABLE.as_bytes();
-/// What the UPDATE in [`CounterRow::raise`] returns while a router has ids reserved. Real results are at least 2.
+/// What the UPDATE in [`CounterRow::raise`] returns while a router has ids reserved. Otherwise it returns the counter plus this.
 const IS_LEASED: u64 = 1;
 
 pub struct CounterRow<'a> {
@@ -42,23 +43,52 @@ impl Sequences<'_, '_> {
 }
 
 impl CounterRow<'_> {
-    /// Reserves `count` ids and returns the first. `is_leased`: some are kept for later statements.
-    pub async fn take(&self, count: u64, is_leased: bool) -> Result<u64, Failure> {
-        let mut change = format!("next_id = LAST_INSERT_ID(next_id) + {count}");
-        if is_leased {
-            let micros = lease(self.sequence.kind).as_micros();
-            change += &format!(", leased_until = UTC_TIMESTAMP(6) + INTERVAL {micros} MICROSECOND");
-        }
+    /// Reserves `count` ids for the time `lease`, and returns the first.
+    pub async fn take(&self, count: u64, lease: Duration) -> Result<u64, Failure> {
+        let until = format!(
+            "UTC_TIMESTAMP(6) + INTERVAL {} MICROSECOND",
+            lease.as_micros()
+        );
+        let change = format!(
+            "next_id = LAST_INSERT_ID(next_id) + {count}, leased_until = IF(leased_until > {until}, leased_until, {until})"
+        );
         self.update(&change).await
     }
 
-    /// Raises the counter to at least `next`, and returns it. `None` if a router may still use lower reserved ids.
+    /// Raises the counter to at least `next`, and returns its earlier value. `None` if a router may still use lower
+    /// reserved ids.
     pub async fn raise(&self, next: u64) -> Result<Option<u64>, Failure> {
-        let raised = format!("GREATEST(next_id, {next})");
+        let before = format!("LEAST(next_id, ~0 - {IS_LEASED}) + {IS_LEASED}");
         let change = format!(
-            "next_id = {raised} + 0 * LAST_INSERT_ID(IF(leased_until > UTC_TIMESTAMP(6), {IS_LEASED}, {raised}))"
+            "next_id = GREATEST(next_id, {next}) + 0 * LAST_INSERT_ID(IF(leased_until > UTC_TIMESTAMP(6), {IS_LEASED}, {before}))"
         );
-        Ok(Some(self.update(&change).await?).filter(|it| *it != IS_LEASED))
+        let told = self.update(&change).await?;
+        Ok((told != IS_LEASED).then(|| told - IS_LEASED))
+    }
+
+    /// The counter, and how long the ids below it may yet be stored without a search.
+    pub async fn next_and_wait(&self) -> Result<(u64, Duration), Failure> {
+        let left = format!(
+            "GREATEST(TIMESTAMPDIFF(MICROSECOND, UTC_TIMESTAMP(6), leased_until) + {}, 0)",
+            TIME_TO_STORE.as_micros()
+        );
+        let (verb, rest) = (
+            format!("SELECT next_id, {left} FROM"),
+            format!("WHERE name = {}", self.name()),
+        );
+        let part = self.part(&verb, &rest)?;
+        let rows = if_table_exists(
+            self.account
+                .table_rows(&self.sequence.keyspace, &part)
+                .await,
+        )?;
+        let row = rows.into_iter().flatten().next().unwrap_or_default();
+        let [next, left] = [0, 1].map(|it| number(row.get(it)).unwrap_or(0));
+        // A new primary's clock may be behind that of the old one.
+        Ok((
+            next,
+            Duration::from_micros(left).min(lease_of_many(u64::MAX) + TIME_TO_STORE),
+        ))
     }
 
     /// Raises the counter, if it exists, to the largest AUTO_INCREMENT counter of the shards.
@@ -135,6 +165,11 @@ impl CounterRow<'_> {
     }
 
     async fn run(&self, verb: &str, rest: &str) -> Result<Summary, Failure> {
+        let (keyspace, part) = (&self.sequence.keyspace, self.part(verb, rest)?);
+        self.account.change_table(keyspace, &part).await
+    }
+
+    fn part(&self, verb: &str, rest: &str) -> Result<Part, RouterError> {
         let last = self.shards.last().ok_or(RouterError::NoKeyspace)?;
         let sql = [
             verb.as_bytes(),
@@ -142,10 +177,7 @@ impl CounterRow<'_> {
             rest.as_bytes(),
         ]
         .join(&b' ');
-        let part = Part::new(last.set, NEUTRAL_SCHEMA.to_owned(), sql);
-        self.account
-            .change_table(&self.sequence.keyspace, &part)
-            .await
+        Ok(Part::new(last.set, NEUTRAL_SCHEMA.to_owned(), sql))
     }
 
     fn name(&self) -> String {

@@ -83,17 +83,19 @@ impl Sequences<'_, '_> {
         Ok(summary.last_insert_id)
     }
 
-    /// Raises the sequence to `next`; returns whether it was lower. It need not exist yet while rows are being loaded.
+    /// Raises the sequence to at least `next`, and returns its earlier value. It need not exist yet while rows are being
+    /// loaded.
     pub(super) async fn raise_explicit(
         &mut self,
         sequence: &Sequence,
         next: u64,
-    ) -> Result<bool, Failure> {
-        let raised = format!(" SET next_id = {next} WHERE id = 0 AND next_id < {next}");
+    ) -> Result<u64, Failure> {
+        let raised =
+            format!(" SET next_id = GREATEST(LAST_INSERT_ID(next_id), {next}) WHERE id = 0");
         match if_table_exists(self.apart(&update(sequence, &raised)).await) {
-            Ok(done) => Ok(done.is_some_and(|it| it.0.affected_rows > 0)),
+            Ok(done) => Ok(done.map_or(0, |it| it.0.last_insert_id)),
             // The id is out of the sequence's range, so it can never be generated.
-            Err(Failure::Answer(error)) if error.code() == OUT_OF_RANGE => Ok(false),
+            Err(Failure::Answer(error)) if error.code() == OUT_OF_RANGE => Ok(next),
             Err(failure) => Err(failure),
         }
     }
@@ -106,6 +108,7 @@ impl Sequences<'_, '_> {
             && self
                 .raise_explicit(sequence, largest.saturating_add(1))
                 .await?
+                <= largest
         {
             let sequence = String::from_utf8_lossy(&sequence.table);
             tracing::warn!(keyspace, %sequence, largest, "raising a restored sequence above the ids in use");

@@ -181,11 +181,12 @@ fn table_level_privileges_are_validated_and_need_a_newer_raft_log_format() {
     for (place, rights, words) in [
         ("shop.orders", "admin", "admin cannot be granted"),
         ("shop._vitrail_sequences", "write", "own tables"),
-        ("shpo.orders", "read", "shpo"),
     ] {
         let refused = create_user(&state, user(&[(place, rights)]), "1", NOW).unwrap_err();
         assert!(refused.to_string().contains(words), "{refused}");
     }
+    let early = create_user(&state, user(&[("to_come.orders", "read")]), "1", NOW);
+    assert!(early.is_ok(), "a migration creates its keyspace later");
     let made = create_user(&state, user(&[("shop.orders", "read")]), "1", NOW);
     let needed = crate::log::codec::format_of(made.as_ref().unwrap());
     assert_eq!(needed, format::TABLE_RIGHTS);

@@ -2,12 +2,14 @@
 
 use std::time::Duration;
 
-use super::{existing, overview::Overview, up};
+use super::{existing, overview::Overview};
 use crate::{
     client::Client,
     commands::status::add_findings,
     failure::{Failure, Kind},
+    fetch::fetch_sets,
     global::Global,
+    local::cluster::MemberKind,
     output,
 };
 
@@ -22,8 +24,25 @@ pub async fn run(global: &Global) -> anyhow::Result<()> {
         cluster.operator_tls(),
         global.timeout_or(QUERY_TIMEOUT),
     );
-    match up::sets(&cluster, &mut client).await {
-        Ok((mut sets, missing)) => {
+    match fetch_sets(&mut client, "").await {
+        Ok(mut sets) => {
+            let own = cluster.settings.all_sets();
+            let own = Vec::from_iter(own.into_iter().map(|it| it.to_string()));
+            sets.retain(|it| own.contains(&it.name));
+            sets.sort_by_key(|it| own.iter().position(|name| *name == it.name));
+            // The processes of a deleted replica set are meant to be down.
+            let is_deleted =
+                |name: &String| !sets.is_empty() && sets.iter().all(|it| it.name != *name);
+            for member in cluster.agents() {
+                if matches!(&member.kind, MemberKind::Agent { replica_set, .. } if is_deleted(replica_set))
+                {
+                    overview
+                        .processes
+                        .retain(|it| it.name != member.name || it.pid.is_some());
+                }
+            }
+            let tablets = usize::from(cluster.settings.tablets);
+            let missing = sets.iter().find_map(|it| it.missing(tablets));
             add_findings(&mut client, &mut sets).await;
             overview = overview.with_sets(sets);
             overview.missing = missing;

@@ -172,7 +172,7 @@ pub async fn wait(
 }
 
 /// The replica sets of the cluster, and the first reason why one of them is not healthy yet.
-pub async fn sets(
+async fn sets(
     cluster: &Cluster,
     client: &mut Client,
 ) -> Result<(Vec<ReplicaSet>, Option<String>), Failure> {

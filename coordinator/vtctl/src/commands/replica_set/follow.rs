@@ -29,6 +29,18 @@ use crate::{
     views::{replica_set::ReplicaSet, tablet::Tablet},
 };
 
+#[derive(Debug, clap::Args)]
+pub struct Opening {
+    /// The replica set
+    pub name: String,
+    /// Keep the source server current, for `vtctl replica-set return`; prints the statements to run there
+    #[arg(long)]
+    pub replicate_back: bool,
+    /// Accept a source server that has read_only but not super_read_only; later writes of privileged users are lost
+    #[arg(long)]
+    accept_read_only: bool,
+}
+
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// The timeout is long because the tablets clone the whole source server, one after the other.
 const FOLLOW_TIMEOUT: Duration = Duration::from_secs(24 * 3_600);
@@ -242,10 +254,16 @@ async fn until_following(
     }
 }
 
-async fn end(client: &mut Client, name: &str, forget: bool) -> Result<Written, Failure> {
+async fn end(
+    client: &mut Client,
+    name: &str,
+    forget: bool,
+    accept_read_only: bool,
+) -> Result<Written, Failure> {
     let request = EndFollowingRequest {
         replica_set: name.to_owned(),
         forget,
+        accept_read_only,
         request_id: request_id(),
     };
     let sent = client.call(request, AdminClient::end_following);
@@ -256,11 +274,11 @@ async fn end(client: &mut Client, name: &str, forget: bool) -> Result<Written, F
 
 /// Opens the replica set as soon as nothing is in the way, and waits for its primary.
 pub async fn open(
-    name: &str,
-    keeps_way_back: bool,
+    arguments: &Opening,
     client: &mut Client,
     global: &Global,
 ) -> anyhow::Result<ReplicaSet> {
+    let name = arguments.name.as_str();
     let deadline = Instant::now() + global.timeout_or(OPEN_TIMEOUT);
     let mut progress = Progress::quietly();
     let set = loop {
@@ -280,7 +298,7 @@ pub async fn open(
             None => progress.step("choosing the primary"),
             Some(_) if is_late => return Err(late(&set, "is not open").into()),
             Some(it) if it.in_the_way.is_empty() => {
-                match ask_to_open(client, name, keeps_way_back).await {
+                match ask_to_open(client, arguments).await {
                     // The coordinators check again with newer reports, so a refusal only means more waiting.
                     Err(failure) if failure.message.contains("cannot open") => {
                         progress.step(&failure.message)
@@ -295,13 +313,15 @@ pub async fn open(
     Ok(set)
 }
 
-async fn ask_to_open(client: &mut Client, name: &str, keeps_way_back: bool) -> Result<(), Failure> {
-    if !keeps_way_back {
-        return end(client, name, false).await.map(drop);
+async fn ask_to_open(client: &mut Client, arguments: &Opening) -> Result<(), Failure> {
+    let (name, accept_read_only) = (&arguments.name, arguments.accept_read_only);
+    if !arguments.replicate_back {
+        return end(client, name, false, accept_read_only).await.map(drop);
     }
     let request = ChangeWayBackRequest {
         replica_set: name.to_owned(),
         action: WayBackAction::Open.into(),
+        accept_read_only,
         request_id: request_id(),
     };
     let sent = client.call(request, AdminClient::change_way_back);
@@ -309,7 +329,7 @@ async fn ask_to_open(client: &mut Client, name: &str, keeps_way_back: bool) -> R
 }
 
 pub async fn forget(name: &str, client: &mut Client, global: &Global) -> anyhow::Result<()> {
-    let written = end(client, name, true).await?;
+    let written = end(client, name, true, false).await?;
     output::print(global.output, &written, |_| {
         format!(
             "{name} no longer follows a source server; its keyspaces were removed from the topology, and their tables were not dropped"

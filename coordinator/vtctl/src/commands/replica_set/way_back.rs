@@ -37,11 +37,8 @@ const PASSWORD_LENGTH: usize = 30;
 
 #[derive(Debug, clap::Args)]
 pub struct OpenArguments {
-    /// The replica set
-    name: String,
-    /// Keep the source server current, for `vtctl replica-set return`; prints the statements to run there
-    #[arg(long)]
-    replicate_back: bool,
+    #[command(flatten)]
+    opening: follow::Opening,
     /// A file whose first line is the password of the migration's account [default: prompt, or read standard input]
     #[arg(long, value_name = "FILE", requires = "replicate_back")]
     source_password_file: Option<PathBuf>,
@@ -145,13 +142,13 @@ pub async fn open(
     client: &mut Client,
     global: &Global,
 ) -> anyhow::Result<()> {
-    let name = arguments.name.as_str();
+    let name = arguments.opening.name.as_str();
     let opened = |set: &ReplicaSet| {
         let primary = output::or_dash(set.primary.as_ref());
         format!("{name} is open, with {primary} as primary")
     };
-    if !arguments.replicate_back {
-        let set = follow::open(name, false, client, global).await?;
+    if !arguments.opening.replicate_back {
+        let set = follow::open(&arguments.opening, client, global).await?;
         return output::print(global.output, &set, opened);
     }
     let (before, file) = (
@@ -182,7 +179,7 @@ pub async fn open(
         obstacles.push("no tablet has a router: name one with --router".to_owned());
     }
     refuse_if_any("the old server cannot be kept current", &obstacles)?;
-    let set = follow::open(name, true, client, global).await?;
+    let set = follow::open(&arguments.opening, client, global).await?;
     let mut tablets = Vec::from_iter(&set.tablets);
     tablets.sort_by_key(|it| Some(&it.alias) != set.primary.as_ref());
     let own = tablets.iter().find_map(|it| it.router.as_deref());
@@ -266,6 +263,7 @@ fn return_statements(closed: ClosedDatabases, accounts: &[String]) -> Vec<String
 
 fn request(name: &str, action: Action) -> ChangeWayBackRequest {
     ChangeWayBackRequest {
+        accept_read_only: false,
         replica_set: name.to_owned(),
         action: action.into(),
         request_id: request_id(),

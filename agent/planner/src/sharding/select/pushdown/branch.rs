@@ -1,9 +1,11 @@
 //! Writes the query that one shard runs for a query block that is pushed down to the shards.
 
+use std::collections::BTreeSet;
+
 use vt_sql::{
     Span,
     splice::{Splices, qualified, quoted},
-    syntax::{NodeId, NodeKind},
+    syntax::{NodeId, NodeKind, names::Block},
 };
 
 use super::finished::SortColumn;
@@ -11,6 +13,7 @@ use super::{Pushdown, name_of};
 use crate::sharding::context::Statement;
 use crate::sharding::plan::merged::SHARD_MARK;
 use crate::sharding::route::derived::table_name;
+use crate::sharding::sql::clauses::add_condition;
 use crate::sharding::table::path;
 
 impl Pushdown<'_, '_> {
@@ -82,6 +85,20 @@ impl Pushdown<'_, '_> {
             splices.replace(path(self.statement, names.table(table.id).node), name);
         }
         self.put_derived_instants(&mut splices);
+        let guarded = self
+            .unit
+            .tables
+            .iter()
+            .filter(|it| !it.reduction.guards.is_empty());
+        let blocks = BTreeSet::from_iter(guarded.map(|it| names.table(it.id).block));
+        for block in blocks
+            .into_iter()
+            .map(|it| names.block(it))
+            .filter(|it| it.node != self.block.node)
+        {
+            let guards = self.guards(block).join(&b" AND "[..]);
+            add_condition(tree, block.node, &guards, &mut splices);
+        }
         for &(table, definition) in self.unit.common_tables.iter().rev() {
             let part = |kind| {
                 let node = tree.child(definition, |it| it == kind);
@@ -136,6 +153,15 @@ impl Pushdown<'_, '_> {
         }
     }
 
+    fn guards(&self, block: &Block) -> Vec<Vec<u8>> {
+        let tables = self
+            .unit
+            .tables
+            .iter()
+            .filter(|it| block.tables.contains(&it.id));
+        tables.flat_map(|it| it.reduction.guards.clone()).collect()
+    }
+
     /// The WHERE clause for one shard, with a space before it, or nothing.
     fn where_clause(&self, shard: usize, splices: &Splices) -> Vec<u8> {
         let (tree, mut splices) = (self.statement.tree, splices.clone());
@@ -157,13 +183,14 @@ impl Pushdown<'_, '_> {
             }
         }
         let filter = self.clause(NodeKind::Where);
-        if conditions.is_empty() {
+        let guards = self.guards(self.block);
+        if conditions.is_empty() && guards.is_empty() {
             return filter.map_or_else(Vec::new, |it| {
                 [b" ", &self.spliced(it, &splices)[..]].concat()
             });
         }
         let clients = filter.into_iter().flat_map(|it| tree.children(it));
-        conditions.extend(clients.map(|it| self.spliced(it, &splices)));
+        conditions.extend(clients.map(|it| self.spliced(it, &splices)).chain(guards));
         [b" WHERE (", &conditions.join(&b") AND ("[..])[..], b")"].concat()
     }
 

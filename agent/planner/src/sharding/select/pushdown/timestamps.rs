@@ -13,6 +13,7 @@ use super::{Pushdown, is_list, name_of};
 use crate::sharding::catalog::column::Column;
 use crate::sharding::route::derived::{TableColumn, select_of};
 use crate::sharding::select::instants::Instant;
+use crate::sharding::select::repeated_hour::may_repeat;
 
 /// An instant that a derived table returns as a further column. `UNIX_TIMESTAMP()` outside it would see the local time.
 struct DerivedInstant {
@@ -121,7 +122,15 @@ impl Pushdown<'_, '_> {
         let is_straight = |it| tree.kind(it) == NodeKind::Join(JoinKind::Straight);
         let from = self.clause(NodeKind::From);
         let has_fixed_order = from.is_some_and(|it| tree.descendants(it).any(is_straight));
-        self.shape.form == Form::Groups
+        // Only MySQL knows how it sorts a join.
+        let mut keys = self.sorts().into_iter();
+        let is_in_doubt = self.unit.tables.len() > 1
+            && keys.any(|it| {
+                let sorted = self.sorted_timestamp(tree.bare(it.0));
+                sorted.is_some_and(|it| may_repeat(self.statement, it.1))
+            });
+        is_in_doubt
+            || self.shape.form == Form::Groups
             || has_fixed_order && tables.first() != self.block.tables.first()
             || self.shape.has_windows
             || tables.iter().any(|it| names.table(*it).null_supplied)

@@ -1,0 +1,164 @@
+//! Numbers that a function reads as strings. A union of shards drops ZEROFILL, so the function would miss the zeros. And
+//! a temporary table has room for only 22 of the 24 characters that a DOUBLE can have.
+
+use vt_sql::{
+    splice::Splices,
+    syntax::{Literal, NodeId, NodeKind, Operator, Prefix},
+};
+
+use super::pass::{PassOutcome::Unchanged, PassResult, rewritten};
+use crate::sharding::catalog::column::{Column, ColumnKind};
+use crate::sharding::context::Statement;
+use crate::sharding::route::derived::TableColumn;
+use crate::sharding::select::reduce::is_spread;
+use crate::sharding::sql::select_item::keep_names;
+use crate::sharding::table::RoutedTable;
+
+const ALL: &[usize] = &[];
+/// The functions that read arguments as strings, and the positions of those arguments.
+const OF_STRINGS: [(&str, &[usize]); 5] = [
+    (
+        "CONCAT CONCAT_WS FIND_IN_SET GROUP_CONCAT INSTR POSITION REGEXP_LIKE REPLACE STRCMP STR_TO_DATE TRIM",
+        ALL,
+    ),
+    (
+        "ASCII BIT_LENGTH CHARACTER_LENGTH CHAR_LENGTH COMPRESS CRC32 LCASE LEFT LENGTH LOWER LTRIM MD5 MID OCTET_LENGTH ORD QUOTE \
+         REPEAT REVERSE RIGHT RTRIM SHA SHA1 SHA2 SOUNDEX SUBSTR SUBSTRING TO_BASE64 UCASE UNHEX UPPER",
+        &[0],
+    ),
+    (
+        "AES_ENCRYPT LOCATE REGEXP_INSTR REGEXP_SUBSTR SUBSTRING_INDEX",
+        &[0, 1],
+    ),
+    ("LPAD RPAD REGEXP_REPLACE", &[0, 2]),
+    ("INSERT", &[0, 3]),
+];
+
+pub fn run<'a>(statement: &Statement<'a>, all: &mut [RoutedTable<'a>]) -> PassResult {
+    let Statement { tree, sql, .. } = statement;
+    let is_double = |it: &Column| it.kind == ColumnKind::Double;
+    // The rows of an inner query pass through a derived table even if they come from one shard.
+    let (pads, widens) = (is_spread(all), statement.catalog.is_inner_query());
+    let mut columns = all.iter().flat_map(|it| it.columns(statement));
+    if !columns.any(|it| pads && it.padded_width().is_some() || (pads || widens) && is_double(it)) {
+        return Ok(Unchanged);
+    }
+    let (reader, mut splices) = (Reader { statement, all }, Splices::default());
+    let strings = tree.descendants(tree.root());
+    for node in strings.flat_map(|it| reader.read_as_strings(it)) {
+        let node = tree.bare(node);
+        let width = reader.column(node).and_then(Column::padded_width);
+        if let Some(width) = width.filter(|_| pads) {
+            let number = [statement.text(node), b" + 0"].concat();
+            let form = format!("LPAD(?, GREATEST({width}, LENGTH(?)), _ascii'0')");
+            let pieces = Vec::from_iter(form.split('?').map(str::as_bytes));
+            splices.replace(tree.span(node), pieces.join(&number[..]));
+        } else if reader.is_computed_from(node, &is_double) {
+            splices.insert(tree.span(node).start, "CONCAT(");
+            splices.insert(tree.span(node).end, ", IF(FALSE, '  ', ''))");
+        }
+    }
+    if splices.is_empty() {
+        return Ok(Unchanged);
+    }
+    keep_names(tree, sql, &mut splices);
+    rewritten(splices.apply(sql).bytes)
+}
+
+struct Reader<'s, 'a> {
+    statement: &'s Statement<'a>,
+    all: &'s [RoutedTable<'a>],
+}
+
+fn is(word: &[u8], words: &str) -> bool {
+    let mut words = words.split(' ');
+    words.any(|it| it.as_bytes().eq_ignore_ascii_case(word))
+}
+
+impl<'a> Reader<'_, 'a> {
+    fn column(&self, node: NodeId) -> Option<&'a Column> {
+        TableColumn::of(self.statement, node)?.stored(self.statement, self.all)
+    }
+
+    /// Whether the node is such a column, or arithmetic with one.
+    fn is_computed_from(&self, node: NodeId, is_it: &impl Fn(&Column) -> bool) -> bool {
+        use Operator::{Add, Divide, Multiply, Subtract};
+        let tree = self.statement.tree;
+        match tree.kind(node) {
+            NodeKind::Operator(Add | Subtract | Multiply | Divide)
+            | NodeKind::Prefix(Prefix::Minus)
+            | NodeKind::Parentheses => {
+                let mut operands = tree.children(node);
+                operands.any(|it| self.is_computed_from(it, is_it))
+            }
+            _ => self.column(node).is_some_and(is_it),
+        }
+    }
+
+    fn name_of(&self, call: NodeId) -> &[u8] {
+        let name = self.statement.tree.children(call).next();
+        name.map_or(&b""[..], |it| self.statement.text(it))
+    }
+
+    /// One string among the possible results of an expression makes them all strings.
+    fn if_one_is_a_string(&self, results: Vec<NodeId>) -> Vec<NodeId> {
+        let tree = self.statement.tree;
+        let is_string = |node: NodeId| match tree.kind(node) {
+            NodeKind::Literal(Literal::Text | Literal::JoinedText) => true,
+            NodeKind::Call { .. } => is(
+                self.name_of(node),
+                "CONCAT CONCAT_WS LEFT LOWER LPAD REPLACE SUBSTR SUBSTRING TRIM UPPER",
+            ),
+            _ => self.column(node).is_some_and(|it| it.kind.is_string()),
+        };
+        let has_string = results.iter().any(|it| is_string(tree.bare(*it)));
+        if has_string { results } else { Vec::new() }
+    }
+
+    /// The children or grandchildren of a node that it reads as strings.
+    fn read_as_strings(&self, node: NodeId) -> Vec<NodeId> {
+        let tree = self.statement.tree;
+        match tree.kind(node) {
+            NodeKind::Call { .. } => self.string_arguments(node),
+            NodeKind::Case => {
+                let arms = tree.children(node);
+                let arms =
+                    arms.filter(|it| matches!(tree.kind(*it), NodeKind::When | NodeKind::Else));
+                self.if_one_is_a_string(arms.filter_map(|it| tree.children(it).last()).collect())
+            }
+            NodeKind::Like { .. }
+            | NodeKind::Regexp { .. }
+            | NodeKind::Operator(Operator::Concat)
+            | NodeKind::Prefix(Prefix::Binary) => tree.children(node).collect(),
+            _ => Vec::new(),
+        }
+    }
+
+    fn string_arguments(&self, call: NodeId) -> Vec<NodeId> {
+        let Statement { tree, sql, .. } = self.statement;
+        let (name, mut all) = (
+            self.name_of(call),
+            Vec::from_iter(tree.children(call).skip(1)),
+        );
+        let Some(first) = all.first().copied() else {
+            return all;
+        };
+        let is_to_string = || {
+            let behind = &sql[tree.span(first).end..tree.span(call).end];
+            let mut words = behind.split(|it| !it.is_ascii_alphabetic());
+            words.any(|it| is(it, "BINARY CHAR NCHAR USING"))
+        };
+        match OF_STRINGS.iter().find(|it| is(name, it.0)) {
+            Some((_, [])) => all,
+            Some((_, places)) => places
+                .iter()
+                .filter_map(|it| all.get(*it).copied())
+                .collect(),
+            None if is(name, "CAST CONVERT") && is_to_string() => vec![first],
+            None if is(name, "ELT MAKE_SET") => all.split_off(1),
+            None if is(name, "COALESCE GREATEST IFNULL LEAST") => self.if_one_is_a_string(all),
+            None if is(name, "IF") => self.if_one_is_a_string(all.split_off(1)),
+            None => Vec::new(),
+        }
+    }
+}

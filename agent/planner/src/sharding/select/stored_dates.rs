@@ -1,0 +1,142 @@
+//! Keeps a union of shards from turning a stored date such as 1987-00-00 into 0000-00-00, as any temporary table does
+//! under the default `sql_mode`. A query runs in a lenient mode if that makes no other difference, and otherwise fails at
+//! such a date. One with groups is left alone, because one server puts those into a temporary table too.
+
+use vt_sql::{
+    syntax::{NodeId, NodeKind, Operator, names::Block},
+    value::Form,
+};
+
+use super::columns::ColumnResolver;
+use super::listing::outermost_block;
+use super::needed_columns::needed;
+use super::reduce::is_spread;
+use crate::sharding::catalog::column::Column;
+use crate::sharding::context::Statement;
+use crate::sharding::route::derived::TableColumn;
+use crate::sharding::route::whole_groups::{is_grouped, own_nodes};
+use crate::sharding::table::RoutedTable;
+
+/// The functions whose result depends on `sql_mode` if they get a date with a zero in it.
+const MAKE_DATES: &str = "ADDDATE ADDTIME CAST CONVERT CONVERT_TZ DATE DATE_ADD DATE_SUB EXTRACT FROM_DAYS GREATEST JSON_VALUE \
+    LAST_DAY LEAST MOD STR_TO_DATE SUBDATE SUBTIME TIME TIMEDIFF TIMESTAMP TIMESTAMPADD TIMESTAMPDIFF";
+/// Those that do so unless they get a date column.
+const READ_DATES: &str = "DATE_FORMAT DAY DAYOFMONTH HOUR MICROSECOND MINUTE MONTH MONTHNAME QUARTER SECOND TIME_FORMAT YEAR";
+
+/// Whether a literal may be a date with a zero month or day. The plan for it is another.
+pub fn may_have_zero_part(literal: &[u8]) -> bool {
+    literal.windows(3).any(|it| it == b"-00")
+}
+
+fn is_date(column: &Column) -> bool {
+    matches!(column.form, Form::Date | Form::DateTime)
+}
+
+fn dates<'a>(statement: &Statement<'a>, table: &RoutedTable<'_>) -> Vec<&'a Column> {
+    if !table.columns(statement).iter().any(is_date) {
+        return Vec::new();
+    }
+    let columns = needed(statement, table)
+        .into_iter()
+        .flat_map(|it| it.columns);
+    columns.filter(|it| is_date(it)).collect()
+}
+
+/// The optimizer hint for the lenient mode.
+pub fn hint(statement: &Statement<'_>, all: &[RoutedTable<'_>]) -> Option<String> {
+    let applies = is_spread(all)
+        && all.iter().any(|it| !dates(statement, it).is_empty())
+        && can_be_lenient(statement, all);
+    applies.then(|| "SET_VAR(sql_mode = 'NO_ENGINE_SUBSTITUTION')".to_owned())
+}
+
+/// Gives each table with dates a condition that fails at such a date, unless the query gets the hint.
+pub fn guard(statement: &Statement<'_>, all: &mut [RoutedTable<'_>]) {
+    const FAILURE: &str =
+        "a stored date that sql_mode forbids; take NO_ZERO_IN_DATE out of sql_mode";
+    let is_whole = |it: &Block| !has_groups(statement, it) && !aggregates(statement, it);
+    if !is_spread(all)
+        || statement.catalog.is_inner_query()
+        || !outermost_block(statement).is_some_and(is_whole)
+        || all.iter().all(|it| dates(statement, it).is_empty())
+        || can_be_lenient(statement, all)
+    {
+        return;
+    }
+    let resolver = ColumnResolver { statement, all };
+    let guards = all.iter().map(|table| {
+        let each = dates(statement, table).into_iter().map(|column| {
+            // UUID_TO_BIN raises an error that shows its argument.
+            let form = format!(
+                "(ISNULL(?) OR NOT ISNULL(DATE(?)) OR ? + 0 = 0 OR LENGTH(UUID_TO_BIN(CONCAT(?, _ascii' is {FAILURE}'))))"
+            );
+            let pieces = Vec::from_iter(form.split('?').map(str::as_bytes));
+            pieces.join(&resolver.text_of(table.id, column)[..])
+        });
+        Vec::from_iter(each)
+    });
+    for (guards, table) in Vec::from_iter(guards).into_iter().zip(all) {
+        table.reduction.guards = guards;
+    }
+}
+
+fn has_groups(statement: &Statement<'_>, block: &Block) -> bool {
+    let tree = statement.tree;
+    let is_grouping = |it| matches!(it, NodeKind::GroupBy { .. } | NodeKind::Having);
+    tree.is_distinct(block.node) == Some(true) || tree.child(block.node, is_grouping).is_some()
+}
+
+fn aggregates(statement: &Statement<'_>, block: &Block) -> bool {
+    is_grouped(statement.tree, &own_nodes(statement.tree, block))
+}
+
+/// Whether a node has a column that is not inside an aggregate, which ONLY_FULL_GROUP_BY might refuse.
+fn has_plain_column(statement: &Statement<'_>, node: NodeId) -> bool {
+    let tree = statement.tree;
+    match tree.kind(node) {
+        NodeKind::Column | NodeKind::Star => true,
+        NodeKind::Call { function, .. } if function.is_aggregate() => false,
+        _ => tree
+            .children(node)
+            .any(|it| has_plain_column(statement, it)),
+    }
+}
+
+fn can_be_lenient(statement: &Statement<'_>, all: &[RoutedTable<'_>]) -> bool {
+    let tree = statement.tree;
+    let call_depends_on_mode = |call| {
+        let mut parts = tree.children(call);
+        let name = parts.next().map_or(&b""[..], |it| statement.text(it));
+        let is_in = |names: &str| {
+            let mut names = names.split(' ');
+            names.any(|it| it.as_bytes().eq_ignore_ascii_case(name))
+        };
+        let first = parts.next().map(|it| tree.bare(it));
+        let first = first.and_then(|it| TableColumn::of(statement, it)?.stored(statement, all));
+        is_in(MAKE_DATES) || is_in(READ_DATES) && !first.is_some_and(is_date)
+    };
+    let depends_on_mode = |node| match tree.kind(node) {
+        NodeKind::Operator(
+            Operator::Subtract | Operator::Divide | Operator::DivideWhole | Operator::Modulo,
+        ) => true,
+        NodeKind::Call { .. } => call_depends_on_mode(node),
+        NodeKind::Literal(_) => may_have_zero_part(statement.text(node)),
+        // A SELECT takes one comment with hints, and the first SELECT of a WITH clause is not the query's own.
+        kind => matches!(
+            kind,
+            NodeKind::Interval | NodeKind::Hints | NodeKind::With { .. } | NodeKind::SystemVariable
+        ),
+    };
+    let is_checked_by_mode = |block: &Block| {
+        let list = tree.child(block.node, |it| it == NodeKind::SelectList);
+        has_groups(statement, block)
+            || aggregates(statement, block)
+                && list.is_some_and(|it| has_plain_column(statement, it))
+    };
+    !statement.catalog.is_inner_query()
+        && !statement.modes.pads_chars
+        && !statement.modes.has_own_dates
+        && !statement.options.no_backslash_escapes
+        && !statement.names.blocks.iter().any(is_checked_by_mode)
+        && !tree.descendants(tree.root()).any(depends_on_mode)
+}

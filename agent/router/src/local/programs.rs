@@ -1,0 +1,49 @@
+//! The statements of a stored program do not pass the router when they run. So it checks them when the program is created,
+//! and when a foreign key is added that they depend on.
+
+use vt_planner::ddl::{Changes, Program};
+use vt_sql::ddl::{DdlStatement, decode};
+use vt_sql::{Kind, classify};
+
+use crate::backend::Failure;
+use crate::definitions::Inspector;
+use crate::execute::Executor;
+use crate::rights::has;
+use crate::state::State;
+
+/// A quick test that is true for all DDL which [`check`] may refuse.
+pub(super) fn may_need_check(sql: &[u8]) -> bool {
+    has(sql, b"delete") || has(sql, b"trigger")
+}
+
+fn keyspace_of(state: &State, sql: &[u8]) -> String {
+    let text = decode(sql, &state.charset());
+    let ddl = DdlStatement::parse(text.as_bytes(), &state.common.lex.for_utf8());
+    let named = ddl.names.first().and_then(|it| it.texts().0);
+    named.unwrap_or_else(|| state.database_name().to_owned())
+}
+
+pub(super) async fn check(executor: &Executor<'_>, sql: &[u8]) -> Result<(), Failure> {
+    let state = &*executor.state;
+    if !may_need_check(sql) || classify(sql, &state.common.lex).kind != Kind::Ddl {
+        return Ok(());
+    }
+    let keyspace = keyspace_of(state, sql);
+    if executor
+        .worker
+        .topology
+        .load()
+        .keyspace(&keyspace)
+        .is_none()
+    {
+        return Ok(());
+    }
+    let inspector = Inspector::new(executor.own_account(), &keyspace)?;
+    match Program::of(&DdlStatement::parse(sql, &state.common.lex)) {
+        Some(program) => inspector.check_new_program(&program).await,
+        None => {
+            let keys = Changes::read(sql, &state.common.lex).foreign_keys();
+            inspector.check_new_cascades(&keys).await
+        }
+    }
+}
