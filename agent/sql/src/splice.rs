@@ -204,3 +204,8 @@ pub fn quoted_name(name: &str) -> String {
 pub fn qualified(schema: &str, table: &[u8]) -> Vec<u8> {
     [&quoted(schema.as_bytes())[..], b".", &quoted(table)].concat()
 }
+
+/// The form with `value` in place of each `?`.
+pub fn filled(form: &str, value: &[u8]) -> Vec<u8> {
+    Vec::from_iter(form.split('?').map(str::as_bytes)).join(value)
+}

@@ -85,8 +85,6 @@ traits! {
     SLEEPS = 37 "sleeps",
     /// A stored program that ends an XA transaction.
     XA_INSIDE = 38 "xa_inside",
-    /// A trigger that leaves a named lock on its connection.
-    KEEPS_LOCK_INSIDE = 39 "keeps_lock_inside",
     /// Names the user variable with which a replica registers for semi-sync acknowledgements
     ACKER_VARIABLE = 47 "acker_variable",
     /// The statement has too many assignments or schema names, so not all of them are listed.

@@ -56,9 +56,6 @@ unsupported! {
     XaInProgram(1235, b"42000",
         "The router does not support XA COMMIT and XA ROLLBACK in a stored program, where they could end any user's transaction; \
         send them from the application"),
-    LockInTrigger(1235, b"42000",
-        "The router does not support a trigger that takes a named lock and keeps it, because clients share connections; release it in \
-        the trigger, or take it in the application"),
     Account(1235, b"42000",
         "The router does not support account statements; manage users with: vtctl user"),
     Administration(1227, b"42000",
@@ -134,9 +131,6 @@ pub(crate) fn reason(statement: &Statement) -> Option<Unsupported> {
         Kind::LockInstance => Some(Unsupported::LockInstance),
         Kind::Ddl if statement.traits.contains(Traits::OTHER_ENGINE) => Some(Unsupported::Engine),
         Kind::Ddl if statement.traits.contains(Traits::XA_INSIDE) => Some(Unsupported::XaInProgram),
-        Kind::Ddl if statement.traits.contains(Traits::KEEPS_LOCK_INSIDE) => {
-            Some(Unsupported::LockInTrigger)
-        }
         Kind::SetTransaction {
             scope: Scope::Global,
         } => Some(Unsupported::SetGlobal),

@@ -5,11 +5,7 @@ use std::{path::PathBuf, time::Duration};
 
 use anyhow::Context as _;
 use mysql_async::Row;
-use tokio::{
-    sync::watch,
-    task::spawn_blocking,
-    time::{sleep, timeout},
-};
+use tokio::{sync::watch, task::spawn_blocking, time::sleep};
 use vt_agent_core::tasks::{OldestLog, Purge, is_short_of_space, purge};
 use vt_proto::gtid::GtidSet;
 
@@ -34,15 +30,9 @@ pub(super) struct Purger {
 impl Purger {
     /// Purges periodically, and reports through `says` whether the disk is short of space.
     pub(super) async fn run(self, says: watch::Sender<bool>) {
-        let mut orders = self.archived.subscribe();
         loop {
-            // The wait comes first, so that the agent has learnt by then whether there is an archive.
-            if orders.borrow().is_some() {
-                sleep(PERIOD).await;
-            } else {
-                drop(timeout(PERIOD, orders.wait_for(Option::is_some)).await);
-            }
-            let archived = orders.borrow().clone();
+            sleep(PERIOD).await;
+            let archived = self.archived.borrow().clone();
             // A failed purge is just retried: mysqld may be down, or a clone may hold the backup lock.
             if let Err(error) = self.round(archived.as_ref(), &says).await {
                 tracing::debug!(%error, "cannot purge binary logs now; will retry");

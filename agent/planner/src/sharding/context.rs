@@ -258,6 +258,13 @@ impl<'a> Statement<'a> {
     pub fn text(&self, node: NodeId) -> &[u8] {
         self.tree.span(node).of(self.sql)
     }
+
+    /// Whether the node calls one of these functions, whose names are separated by spaces.
+    pub fn calls(&self, node: NodeId, functions: &str) -> bool {
+        let name = self.tree.children(node).next().map(|it| self.text(it));
+        let is_it = |it: &str| name.is_some_and(|name| name.eq_ignore_ascii_case(it.as_bytes()));
+        matches!(self.tree.kind(node), NodeKind::Call { .. }) && functions.split(' ').any(is_it)
+    }
 }
 
 /// Adapts the catalog for name resolution.

@@ -2,12 +2,12 @@
 
 use vt_planner::ddl::{Changes, Program, Programs};
 use vt_planner::sharding::{Keys, Shard};
+use vt_sql::{LexOptions, cursor::Cursor};
 use vt_vschema::CompiledKeyspace;
 
 use super::{Inspector, refusal};
 use crate::backend::Failure;
 use crate::error::RouterError;
-use crate::rights::has;
 
 /// Fails for the first problem that `before` did not have. Older ones must not block the change that removes them.
 fn refuse_new(before: &[String], after: Vec<String>) -> Result<(), Failure> {
@@ -57,7 +57,7 @@ impl Inspector<'_> {
         Ok(programs)
     }
 
-    /// The checks of a new program in any keyspace: of its DELETEs, and of the named locks that a trigger's routines take.
+    /// The checks of a new program in any keyspace: of its DELETEs, and of the named locks that a trigger takes.
     pub async fn check_new_program(&self, program: &Program) -> Result<(), Failure> {
         self.check_deletions_of(program, &[]).await?;
         if program.kind != "trigger" {
@@ -66,11 +66,18 @@ impl Inspector<'_> {
         let programs = self.programs().await?;
         let called = programs.reach(program).routines;
         let called = programs.all.iter().filter(|it| called.contains(&it.name));
-        let bodies = Vec::from_iter(called.chain([program]).map(|it| &it.body));
-        let calls = |name: &[u8]| bodies.iter().any(|it| has(it, name));
-        if calls(b"get_lock") && !calls(b"release_lock") && !calls(b"release_all_locks") {
+        let (bodies, options) = (called.chain([program]), LexOptions::default());
+        let words = bodies
+            .flat_map(|it| Cursor::new(&it.body, 0, &options).map(|word| word.span.of(&it.body)));
+        let words = Vec::from_iter(words);
+        let calls = |name: &str| {
+            words
+                .array_windows()
+                .any(|[word, next]| word.eq_ignore_ascii_case(name.as_bytes()) && next == b"(")
+        };
+        if calls("GET_LOCK") && !calls("RELEASE_LOCK") && !calls("RELEASE_ALL_LOCKS") {
             return Err(RouterError::construct(
-                "a trigger whose routine takes a named lock and keeps it, because sessions share connections; release it there",
+                "a trigger that takes a named lock, itself or in a routine, and keeps it, because sessions share connections; release it there",
             )
             .into());
         }

@@ -44,7 +44,7 @@ async fn dumps_named_locks_and_information_schema_work_with_keyspaces_on_several
         last_switch: None,
         online_ddl: false,
         is_changing_columns: false,
-        transaction_mode: None,
+        transaction_mode: Some(vt_proto::atomic_commit::TransactionMode::Multi),
         handovers: Vec::new(),
         layouts: Vec::new(),
         workflows: Vec::new(),
@@ -69,11 +69,15 @@ async fn information_schema_answers_without_a_database(router: &TestRouter) {
             "stock",
         ),
         (format!("{tables} UPPER(table_schema) = 'STOCK'"), "stock"),
+        (
+            format!("{tables} table_schema = CONCAT('st', 'ock')"),
+            "stock",
+        ),
     ] {
         let found: Vec<String> = session.query(sql.as_str()).await.unwrap();
         assert!(found.iter().any(|it| it == expected), "{sql}: {found:?}");
     }
-    let unread = format!("{tables} table_schema = CONCAT('st', 'ock')");
+    let unread = format!("{tables} LEFT(table_schema, 2) = 'st'");
     let error = session.query_drop(unread).await.unwrap_err();
     assert!(error.to_string().contains("9010"), "{error}");
 }

@@ -138,9 +138,7 @@ impl<'a> Scanner<'a> {
         }
         self.finish_name(0);
         if self.head.is_program {
-            let text = self.cursor.text_of(Span::new(start, end));
-            let program = Cursor::new(text, 0, self.cursor.options());
-            self.traits = self.head.traits | self.blocks.traits(self.traits, program);
+            self.traits = self.head.traits | self.blocks.traits(self.traits);
         }
         self.traits |= self.cursor.passed;
         Statement {

@@ -1,6 +1,6 @@
 //! Finds the end of a stored program's body by tracking the nesting of BEGIN, IF, CASE and loops.
 
-use crate::cursor::{Cursor, Item};
+use crate::cursor::Item;
 use crate::keyword::Keyword;
 use crate::token::TokenKind;
 use crate::traits::Traits;
@@ -24,31 +24,12 @@ pub(super) struct Blocks {
     has_xa: bool,
 }
 
-/// Whether a program is a trigger that takes a named lock and releases none.
-fn is_trigger_that_keeps_lock(program: Cursor<'_>) -> bool {
-    let words = Vec::from_iter(
-        program
-            .clone()
-            .map(|it| program.text(it).to_ascii_uppercase()),
-    );
-    let has = |word: &str| words.iter().any(|it| it == word.as_bytes());
-    let kinds = ["TRIGGER", "PROCEDURE", "FUNCTION", "EVENT"].map(str::as_bytes);
-    let kind = words.iter().find(|it| kinds.contains(&&it[..]));
-    kind.is_some_and(|it| it == kinds[0])
-        && has("GET_LOCK")
-        && !has("RELEASE_LOCK")
-        && !has("RELEASE_ALL_LOCKS")
-}
-
 impl Blocks {
     /// The traits of a program's body for which its definition is refused, or needs more rights. The body does not run now.
-    pub fn traits(&self, of_body: Traits, program: Cursor<'_>) -> Traits {
-        let keeps_lock =
-            of_body.contains(Traits::ADVISORY_LOCK) && is_trigger_that_keeps_lock(program);
+    pub fn traits(&self, of_body: Traits) -> Traits {
         let all = [
             (of_body.contains(Traits::OTHER_ENGINE), Traits::OTHER_ENGINE),
             (self.has_xa, Traits::XA_INSIDE),
-            (keeps_lock, Traits::KEEPS_LOCK_INSIDE),
             (self.has_prepared(), Traits::PREPARES_INSIDE),
         ];
         all.into_iter()

@@ -53,7 +53,7 @@ fn sum(reports: &[&WorkflowReport]) -> WorkflowReport {
 
 /// The progress that the primaries have last reported, while one has not answered the newest order. A busy copy takes a while
 /// to answer, and the operator needs to know what it is busy with.
-fn before_request(situation: Situation<'_>) -> Option<WorkflowReport> {
+fn last_progress(situation: Situation<'_>) -> Option<WorkflowReport> {
     let workflow = situation.workflow;
     if workflow.phase != Phase::Running {
         return None;
@@ -84,7 +84,7 @@ pub fn view(situation: Situation<'_>) -> WorkflowView {
         progress.waits_for = situation.obstacle(&reports).unwrap_or_default();
     } else if reports.is_empty() && !workflow.is_finished() {
         progress.waits_for = "a primary has not reported yet".to_owned();
-        progress = before_request(situation).unwrap_or(progress);
+        progress = last_progress(situation).unwrap_or(progress);
     }
     let status = kinds::of(&workflow.kind).status(situation);
     if let Some((_, waits_for)) = &status {

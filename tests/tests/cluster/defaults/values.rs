@@ -146,6 +146,8 @@ async fn refusals(whole: &mut Conn, split: &mut Conn) -> Result<()> {
     expect(whole, takes, None).await?;
     let keeps = "CREATE TRIGGER held AFTER INSERT ON tag FOR EACH ROW DO takes()";
     expect(whole, keeps, Some(1235)).await?;
+    let harmless = "CREATE TRIGGER noted AFTER DELETE ON tag FOR EACH ROW SET @budget_lock = 1";
+    expect(whole, harmless, None).await?;
     for conn in [whole, &mut *split] {
         for &(sql, error) in REFUSED {
             expect(conn, sql, error).await?;
@@ -163,6 +165,12 @@ async fn refusals(whole: &mut Conn, split: &mut Conn) -> Result<()> {
     expect(split, "UPDATE town SET founded = '1987-00-00'", None).await?;
     expect(split, "SET sql_mode = DEFAULT", None).await?;
     expect(split, "SELECT founded, id - 1 FROM town", Some(1411)).await?;
+    expect(
+        split,
+        "SELECT id, founded FROM town GROUP BY id",
+        Some(1411),
+    )
+    .await?;
     let nested = "WITH old AS (SELECT * FROM town) SELECT founded FROM old";
     expect(split, nested, Some(1411)).await?;
     let elsewhere = "SELECT COUNT(*) FROM information_schema.tables WHERE table_schema = CONCAT('wh', 'ole') AND table_name = 'box'";

@@ -1,6 +1,7 @@
 //! Converts a new row's literal into the value that its column would store, so that a search for duplicates finds
 //! exactly what MySQL's unique key would. Otherwise 1 would also match '01', and 1.6 miss 2.
 
+use vt_sql::splice::filled;
 use vt_sql::value::{Form, string};
 use vt_sql::{ClientCharset, unquote};
 
@@ -230,7 +231,7 @@ fn is_valid_time(statement: &Statement<'_>, column: &Column, time: &[u8]) -> Res
         }
         _ => "NOT ISNULL(?)",
     };
-    let condition = Vec::from_iter(condition.split('?').map(str::as_bytes)).join(time);
+    let condition = filled(condition, time);
     let item = Item::Stored(column.name.clone(), Form::Number);
     let query = Query::new([b"SELECT ", &condition[..]].concat(), vec![item]);
     Ok(statement.questions.rows(query)? == [[b"1"]])

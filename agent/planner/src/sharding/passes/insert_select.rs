@@ -4,7 +4,7 @@
 use vt_sql::{
     splice::Splices,
     syntax::{
-        NodeId, NodeKind,
+        NodeId, NodeKind, Operator,
         names::{Owner, Source, TableId},
     },
 };
@@ -21,7 +21,6 @@ use crate::sharding::plan::query::{Item, Query};
 use crate::sharding::plan::{Answer, Route, StepKind, WriteStep};
 use crate::sharding::refusal::{Refusal, construct};
 use crate::sharding::table::reads_snapshot;
-use vt_sql::syntax::Operator;
 
 /// Replaces NOW() in INSERT .. SELECT by a literal, or each shard and each batch would use a different time.
 pub fn clock(insert: &Insert<'_, '_>) -> PassResult {
@@ -218,18 +217,14 @@ fn assigned_column<'a>(insert: &Insert<'_, 'a>, value: NodeId) -> Option<&'a Col
 
 /// Whether no function around the column could read it as a string, which a FLOAT or a ZEROFILL prints in its own way.
 fn is_computed_as_number(statement: &Statement<'_>, column: NodeId) -> bool {
-    const OF_NUMBERS: [&str; 7] = [
-        "ABS", "COALESCE", "GREATEST", "IF", "IFNULL", "LEAST", "ROUND",
-    ];
+    const OF_NUMBERS: &str = "ABS COALESCE GREATEST IF IFNULL LEAST ROUND";
     let tree = statement.tree;
     let mut around = tree
         .descendants(tree.root())
         .filter(|it| tree.descendants(*it).any(|it| it == column));
-    around.all(|node| match (tree.kind(node), tree.children(node).next()) {
-        (NodeKind::Call { .. }, Some(name)) => OF_NUMBERS
-            .iter()
-            .any(|it| it.as_bytes().eq_ignore_ascii_case(statement.text(name))),
-        (kind, _) => !matches!(
+    around.all(|node| match tree.kind(node) {
+        NodeKind::Call { .. } => statement.calls(node, OF_NUMBERS),
+        kind => !matches!(
             kind,
             NodeKind::Like { .. } | NodeKind::Regexp { .. } | NodeKind::Operator(Operator::Concat)
         ),

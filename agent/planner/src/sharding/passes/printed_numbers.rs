@@ -2,7 +2,7 @@
 //! a temporary table has room for only 22 of the 24 characters that a DOUBLE can have.
 
 use vt_sql::{
-    splice::Splices,
+    splice::{Splices, filled},
     syntax::{Literal, NodeId, NodeKind, Operator, Prefix},
 };
 
@@ -14,6 +14,8 @@ use crate::sharding::select::reduce::is_spread;
 use crate::sharding::sql::select_item::keep_names;
 use crate::sharding::table::RoutedTable;
 
+/// The words with which CAST and CONVERT make a string.
+const TO_STRING: [&str; 4] = ["BINARY", "CHAR", "NCHAR", "USING"];
 const ALL: &[usize] = &[];
 /// The functions that read arguments as strings, and the positions of those arguments.
 const OF_STRINGS: [(&str, &[usize]); 5] = [
@@ -51,8 +53,7 @@ pub fn run<'a>(statement: &Statement<'a>, all: &mut [RoutedTable<'a>]) -> PassRe
         if let Some(width) = width.filter(|_| pads) {
             let number = [statement.text(node), b" + 0"].concat();
             let form = format!("LPAD(?, GREATEST({width}, LENGTH(?)), _ascii'0')");
-            let pieces = Vec::from_iter(form.split('?').map(str::as_bytes));
-            splices.replace(tree.span(node), pieces.join(&number[..]));
+            splices.replace(tree.span(node), filled(&form, &number));
         } else if reader.is_computed_from(node, &is_double) {
             splices.insert(tree.span(node).start, "CONCAT(");
             splices.insert(tree.span(node).end, ", IF(FALSE, '  ', ''))");
@@ -68,11 +69,6 @@ pub fn run<'a>(statement: &Statement<'a>, all: &mut [RoutedTable<'a>]) -> PassRe
 struct Reader<'s, 'a> {
     statement: &'s Statement<'a>,
     all: &'s [RoutedTable<'a>],
-}
-
-fn is(word: &[u8], words: &str) -> bool {
-    let mut words = words.split(' ');
-    words.any(|it| it.as_bytes().eq_ignore_ascii_case(word))
 }
 
 impl<'a> Reader<'_, 'a> {
@@ -95,18 +91,13 @@ impl<'a> Reader<'_, 'a> {
         }
     }
 
-    fn name_of(&self, call: NodeId) -> &[u8] {
-        let name = self.statement.tree.children(call).next();
-        name.map_or(&b""[..], |it| self.statement.text(it))
-    }
-
     /// One string among the possible results of an expression makes them all strings.
     fn if_one_is_a_string(&self, results: Vec<NodeId>) -> Vec<NodeId> {
         let tree = self.statement.tree;
         let is_string = |node: NodeId| match tree.kind(node) {
             NodeKind::Literal(Literal::Text | Literal::JoinedText) => true,
-            NodeKind::Call { .. } => is(
-                self.name_of(node),
+            NodeKind::Call { .. } => self.statement.calls(
+                node,
                 "CONCAT CONCAT_WS LEFT LOWER LPAD REPLACE SUBSTR SUBSTRING TRIM UPPER",
             ),
             _ => self.column(node).is_some_and(|it| it.kind.is_string()),
@@ -136,28 +127,30 @@ impl<'a> Reader<'_, 'a> {
 
     fn string_arguments(&self, call: NodeId) -> Vec<NodeId> {
         let Statement { tree, sql, .. } = self.statement;
-        let (name, mut all) = (
-            self.name_of(call),
-            Vec::from_iter(tree.children(call).skip(1)),
-        );
+        let is = |functions| self.statement.calls(call, functions);
+        let mut all = Vec::from_iter(tree.children(call).skip(1));
         let Some(first) = all.first().copied() else {
             return all;
         };
         let is_to_string = || {
             let behind = &sql[tree.span(first).end..tree.span(call).end];
             let mut words = behind.split(|it| !it.is_ascii_alphabetic());
-            words.any(|it| is(it, "BINARY CHAR NCHAR USING"))
+            words.any(|it| {
+                TO_STRING
+                    .iter()
+                    .any(|word| it.eq_ignore_ascii_case(word.as_bytes()))
+            })
         };
-        match OF_STRINGS.iter().find(|it| is(name, it.0)) {
+        match OF_STRINGS.iter().find(|it| is(it.0)) {
             Some((_, [])) => all,
             Some((_, places)) => places
                 .iter()
                 .filter_map(|it| all.get(*it).copied())
                 .collect(),
-            None if is(name, "CAST CONVERT") && is_to_string() => vec![first],
-            None if is(name, "ELT MAKE_SET") => all.split_off(1),
-            None if is(name, "COALESCE GREATEST IFNULL LEAST") => self.if_one_is_a_string(all),
-            None if is(name, "IF") => self.if_one_is_a_string(all.split_off(1)),
+            None if is("CAST CONVERT") && is_to_string() => vec![first],
+            None if is("ELT MAKE_SET") => all.split_off(1),
+            None if is("COALESCE GREATEST IFNULL LEAST") => self.if_one_is_a_string(all),
+            None if is("IF") => self.if_one_is_a_string(all.split_off(1)),
             None => Vec::new(),
         }
     }

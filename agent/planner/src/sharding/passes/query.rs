@@ -1,7 +1,5 @@
 //! The short passes for queries. Their work is done in `select`.
 
-use vt_sql::syntax::NodeKind;
-
 use super::pass::{PassOutcome::Unchanged, PassResult, planned, rewritten};
 use crate::sharding::context::Statement;
 use crate::sharding::plan::Route;
@@ -14,32 +12,15 @@ use crate::sharding::table::RoutedTable;
 
 /// Refuses GET_LOCK() and its relatives in a query over several replica sets: a named lock only works on one server.
 pub fn named_locks<'a>(statement: &Statement<'a>, all: &mut [RoutedTable<'a>]) -> PassResult {
-    const FUNCTIONS: [&str; 5] = [
-        "GET_LOCK",
-        "RELEASE_LOCK",
-        "RELEASE_ALL_LOCKS",
-        "IS_FREE_LOCK",
-        "IS_USED_LOCK",
-    ];
+    const FUNCTIONS: &str = "GET_LOCK RELEASE_LOCK RELEASE_ALL_LOCKS IS_FREE_LOCK IS_USED_LOCK";
     let tree = statement.tree;
     let mut sets = all
         .iter()
         .flat_map(|it| it.keyspace.shards)
         .map(|it| it.set);
     let first = sets.next();
-    let calls = tree
-        .descendants(tree.root())
-        .filter(|it| matches!(tree.kind(*it), NodeKind::Call { .. }));
-    let mut called = calls
-        .filter_map(|it| tree.children(it).next())
-        .map(|it| statement.text(it));
-    if sets.any(|it| Some(it) != first)
-        && called.any(|name| {
-            FUNCTIONS
-                .iter()
-                .any(|it| it.as_bytes().eq_ignore_ascii_case(name))
-        })
-    {
+    let mut nodes = tree.descendants(tree.root());
+    if sets.any(|it| Some(it) != first) && nodes.any(|it| statement.calls(it, FUNCTIONS)) {
         construct(
             "GET_LOCK() or another named-lock function in a query of tables on several replica sets; call it in a SELECT without FROM",
         )

@@ -1,20 +1,21 @@
 //! Keeps a union of shards from turning a stored date such as 1987-00-00 into 0000-00-00, as any temporary table does
 //! under the default `sql_mode`. A query runs in a lenient mode if that makes no other difference, and otherwise fails at
-//! such a date. One with groups is left alone, because one server puts those into a temporary table too.
+//! such a date.
 
 use vt_sql::{
+    splice::filled,
     syntax::{NodeId, NodeKind, Operator, names::Block},
     value::Form,
 };
 
 use super::columns::ColumnResolver;
-use super::listing::outermost_block;
 use super::needed_columns::needed;
 use super::reduce::is_spread;
 use crate::sharding::catalog::column::Column;
 use crate::sharding::context::Statement;
 use crate::sharding::route::derived::TableColumn;
 use crate::sharding::route::whole_groups::{is_grouped, own_nodes};
+use crate::sharding::sql::select_item::value_of;
 use crate::sharding::table::RoutedTable;
 
 /// The functions whose result depends on `sql_mode` if they get a date with a zero in it.
@@ -54,10 +55,8 @@ pub fn hint(statement: &Statement<'_>, all: &[RoutedTable<'_>]) -> Option<String
 pub fn guard(statement: &Statement<'_>, all: &mut [RoutedTable<'_>]) {
     const FAILURE: &str =
         "a stored date that sql_mode forbids; take NO_ZERO_IN_DATE out of sql_mode";
-    let is_whole = |it: &Block| !has_groups(statement, it) && !aggregates(statement, it);
     if !is_spread(all)
         || statement.catalog.is_inner_query()
-        || !outermost_block(statement).is_some_and(is_whole)
         || all.iter().all(|it| dates(statement, it).is_empty())
         || can_be_lenient(statement, all)
     {
@@ -65,19 +64,38 @@ pub fn guard(statement: &Statement<'_>, all: &mut [RoutedTable<'_>]) {
     }
     let resolver = ColumnResolver { statement, all };
     let guards = all.iter().map(|table| {
-        let each = dates(statement, table).into_iter().map(|column| {
+        let each = dates_at_risk(&resolver, table).into_iter().map(|column| {
             // UUID_TO_BIN raises an error that shows its argument.
             let form = format!(
                 "(ISNULL(?) OR NOT ISNULL(DATE(?)) OR ? + 0 = 0 OR LENGTH(UUID_TO_BIN(CONCAT(?, _ascii' is {FAILURE}'))))"
             );
-            let pieces = Vec::from_iter(form.split('?').map(str::as_bytes));
-            pieces.join(&resolver.text_of(table.id, column)[..])
+            filled(&form, &resolver.text_of(table.id, column))
         });
         Vec::from_iter(each)
     });
     for (guards, table) in Vec::from_iter(guards).into_iter().zip(all) {
         table.reduction.guards = guards;
     }
+}
+
+/// Of the dates in groups, only those that are returned as they are. Shards aggregate the others before any union, and a
+/// condition on each row would keep them from finding MIN() and MAX() in an index.
+fn dates_at_risk<'a>(
+    resolver: &ColumnResolver<'_, 'a>,
+    table: &RoutedTable<'_>,
+) -> Vec<&'a Column> {
+    let (statement, tree) = (resolver.statement, resolver.statement.tree);
+    let block = statement.names.block(statement.names.table(table.id).block);
+    let mut all = dates(statement, table);
+    if has_groups(statement, block) || aggregates(statement, block) {
+        let items = Vec::from_iter(
+            tree.items(block.node, NodeKind::SelectList)
+                .map(|it| value_of(tree, it)),
+        );
+        let has_star = items.iter().any(|it| tree.kind(*it) == NodeKind::Star);
+        all.retain(|it| has_star || resolver.has_column(&items, table.id, &it.name));
+    }
+    all
 }
 
 fn has_groups(statement: &Statement<'_>, block: &Block) -> bool {
@@ -105,15 +123,10 @@ fn has_plain_column(statement: &Statement<'_>, node: NodeId) -> bool {
 fn can_be_lenient(statement: &Statement<'_>, all: &[RoutedTable<'_>]) -> bool {
     let tree = statement.tree;
     let call_depends_on_mode = |call| {
-        let mut parts = tree.children(call);
-        let name = parts.next().map_or(&b""[..], |it| statement.text(it));
-        let is_in = |names: &str| {
-            let mut names = names.split(' ');
-            names.any(|it| it.as_bytes().eq_ignore_ascii_case(name))
-        };
-        let first = parts.next().map(|it| tree.bare(it));
+        let first = tree.children(call).nth(1).map(|it| tree.bare(it));
         let first = first.and_then(|it| TableColumn::of(statement, it)?.stored(statement, all));
-        is_in(MAKE_DATES) || is_in(READ_DATES) && !first.is_some_and(is_date)
+        statement.calls(call, MAKE_DATES)
+            || statement.calls(call, READ_DATES) && !first.is_some_and(is_date)
     };
     let depends_on_mode = |node| match tree.kind(node) {
         NodeKind::Operator(
