@@ -3,6 +3,7 @@
 mod change;
 mod comparison;
 pub mod dice;
+mod differences;
 mod expression;
 mod prepared;
 mod query;

@@ -4,13 +4,16 @@ use std::time::Duration;
 
 use anyhow::Result;
 use mysql_async::Conn;
+use mysql_async::prelude::Queryable;
 use vt_kit::Mysqld;
 
 pub struct Server(Mysqld);
 
 impl Server {
     pub async fn start() -> Result<Self> {
-        Ok(Self(Mysqld::start(SETTINGS).await?))
+        let server = Self(Mysqld::start(SETTINGS).await?);
+        server.connect("mysql").await?.query_drop(ZONE).await?;
+        Ok(server)
     }
 
     /// Opens a connection, with `schema` as its default database unless that is empty.
@@ -43,6 +46,11 @@ impl Server {
         self.0.log()
     }
 }
+
+/// A zone with daylight saving time, as it was in 2024. The host need not have the zone's file.
+const ZONE: &str = "INSERT INTO time_zone VALUES (1, 'N'); INSERT INTO time_zone_name VALUES ('Europe/Berlin', 1); \
+    INSERT INTO time_zone_transition_type VALUES (1, 0, 3600, 0, 'CET'), (1, 1, 7200, 1, 'CEST'); \
+    INSERT INTO time_zone_transition VALUES (1, 1711846800, 1), (1, 1729990800, 0)";
 
 const SETTINGS: &[&str] = &[
     "--skip-log-bin",

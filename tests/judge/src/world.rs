@@ -31,6 +31,9 @@ pub struct World {
     pub has_own_precision: bool,
     /// The session has an `sql_mode` without strict mode.
     pub is_lenient: bool,
+    /// The session's `collation_connection`.
+    pub collation: Option<String>,
+    pub has_fixed_offset: Option<bool>,
     pub key_limits: KeyLimits,
     /// Rows per batch of a large INSERT .. SELECT. `None`: so few that even small tables need several batches.
     pub batch_rows: Option<usize>,
@@ -196,6 +199,14 @@ impl Catalog for World {
 
     fn is_strict(&self) -> bool {
         !self.is_lenient
+    }
+
+    fn collation(&self) -> Option<&str> {
+        self.collation.as_deref()
+    }
+
+    fn has_fixed_offset(&self) -> Option<bool> {
+        self.has_fixed_offset
     }
 
     fn receives_dates(&self) -> bool {

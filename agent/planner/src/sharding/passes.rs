@@ -58,6 +58,7 @@ pub const PASSES: &[Pass] = &[
     pass("queue_comments", Query(skip_locked::version_comments)),
     pass("skip_locked", Query(skip_locked::run)).with(&[Once]),
     pass("named_locks", Query(query::named_locks)),
+    pass("rollups", Query(query::rollups)),
     pass("printed_numbers", Query(printed_numbers::run)).with(&[Once]),
     pass("repeated_hour", Query(query::repeated_hour)),
     pass("constants", Query(constants::run)),

@@ -56,6 +56,8 @@ pub enum Refusal {
     KeyTooLong(String),
     #[error("You can't specify target table '{0}' for update in FROM clause")]
     ReadsTarget(String),
+    #[error("Key '{key}' doesn't exist in table '{table}'")]
+    NoSuchKey { key: String, table: String },
     #[error(
         "plan includes scatter, which is disallowed: no condition narrows the shards of table {0}; add one, or /*vt+ ALLOW_SCATTER */"
     )]
@@ -194,6 +196,7 @@ impl Refusal {
             Refusal::KeyTooLong(_) => 1406,
             Refusal::OutOfRange { .. } => 1264,
             Refusal::ReadsTarget(_) => 1093,
+            Refusal::NoSuchKey { .. } => 1176,
             Refusal::Unrouted(_) | Refusal::UnknownTable { .. } | Refusal::StrayRows { .. } => 1146,
             Refusal::NullKey(_) | Refusal::NullLookup { .. } => 1048,
             Refusal::TooManyRows { .. }

@@ -11,7 +11,7 @@ pub mod instants;
 pub mod listing;
 pub mod lists;
 pub mod merge_sort;
-mod needed_columns;
+pub mod needed_columns;
 pub mod page_bounds;
 pub mod pushdown;
 pub mod reduce;

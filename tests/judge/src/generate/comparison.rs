@@ -7,8 +7,10 @@ use mysql_async::prelude::Queryable;
 use mysql_async::{Conn, Opts, OptsBuilder, Row, Value};
 
 use super::dice::Dice;
+use super::differences::{refusal, with_zeroed_dates};
 use super::expression::Writer;
 use super::tables::{self, Table};
+use super::values::Kind;
 use super::{prepared, reason};
 use crate::nondeterminism::{Judgement, ReorderedTables, by_chance, by_index, has_order};
 use crate::one_server::OneServer;
@@ -22,13 +24,29 @@ const KEYSPACE: &str = "judge";
 const UNSHARDED: &str = "office";
 /// The maximum number of attempts to shrink a statement that gave a wrong result.
 const TRIES: usize = 150;
+const UNTRANSFORMED: &str = "SET optimizer_switch = 'semijoin=off,materialization=off'";
 
 /// Session settings occasionally applied to the sharded and unsharded sessions. Each line sets the same variables.
-const SESSIONS: [&str; 4] = [
+const SESSIONS: [&str; 5] = [
     "SET time_zone = '+00:00', sql_mode = DEFAULT, div_precision_increment = DEFAULT",
     "SET time_zone = '+05:30', sql_mode = DEFAULT, div_precision_increment = 9",
     "SET time_zone = '-11:00', sql_mode = 'ONLY_FULL_GROUP_BY', div_precision_increment = DEFAULT",
     "SET time_zone = '+00:00', sql_mode = 'TRADITIONAL,ONLY_FULL_GROUP_BY,NO_UNSIGNED_SUBTRACTION', div_precision_increment = 1",
+    "SET time_zone = 'Europe/Berlin', sql_mode = DEFAULT, div_precision_increment = DEFAULT",
+];
+/// Values that old applications and daylight saving time leave in a table. Each list goes into one column of its kind, in
+/// this percentage of the seeds.
+const ODD_VALUES: [(Kind, usize, &[&str]); 2] = [
+    (Kind::Date, 10, &["1987-00-00", "0000-00-00"]),
+    (
+        Kind::Timestamp,
+        20,
+        &[
+            "2024-10-27 00:30:00",
+            "2024-10-27 01:10:00",
+            "2024-10-27 01:30:00",
+        ],
+    ),
 ];
 /// Settings that change how results are returned, but must not change the effect of a write.
 const RESULTS: [&str; 6] = [
@@ -105,6 +123,7 @@ impl SeedComparison {
                 create(&mut whole, schema, tables).await?;
             }
         }
+        world.collation = whole.query_first("SELECT @@collation_connection").await?;
         let side = match router {
             None => Side::OneServer(Box::new(OneServer::new(world, server.connect("").await?))),
             Some(router) => {
@@ -134,7 +153,7 @@ impl SeedComparison {
     }
 
     pub async fn fill(&mut self, writer: &mut Writer<'_>) -> Result<()> {
-        for table in writer.tables {
+        for table in writer.tables.iter().filter(|it| it.base.is_none()) {
             let count = writer.dice.between(3, 40);
             let rows: Vec<String> = (0..count).map(|_| table.row(&mut writer.dice)).collect();
             let sql = format!(
@@ -148,6 +167,33 @@ impl SeedComparison {
                 "{sql}\n{}",
                 expected.beside(&found)
             );
+        }
+        self.store_odd_values(writer).await
+    }
+
+    async fn store_odd_values(&mut self, writer: &mut Writer<'_>) -> Result<()> {
+        for (kind, percent, values) in ODD_VALUES {
+            let mut tables = writer.tables.iter().filter(|it| it.base.is_none());
+            let found =
+                tables.find_map(|it| Some((it, it.columns.iter().find(|it| it.kind == kind)?)));
+            let Some((table, column)) = found.filter(|_| writer.dice.chance(percent)) else {
+                continue;
+            };
+            let keys = Vec::from_iter(
+                table.columns[..table.primary_count]
+                    .iter()
+                    .map(|it| it.name),
+            );
+            self.control("SET sql_mode = ''").await?;
+            for (count, value) in (1..=values.len()).rev().zip(values) {
+                let (name, column, keys) = (table.name, column.name, keys.join(", "));
+                let sql = format!(
+                    "UPDATE {name} SET `{column}` = '{value}' ORDER BY {keys} LIMIT {count}"
+                );
+                let (expected, found) = self.both(&sql).await?;
+                ensure!(expected == found, "{sql}\n{}", expected.beside(&found));
+            }
+            self.control(SESSIONS[0]).await?;
         }
         Ok(())
     }
@@ -168,6 +214,7 @@ impl SeedComparison {
             self.session = setting;
             if let Side::OneServer(sharded) = &mut self.side {
                 sharded.world.has_own_precision = !setting.ends_with("increment = DEFAULT");
+                sharded.world.has_fixed_offset = Some(!setting.contains("Berlin"));
                 sharded.world.is_lenient = setting.contains("sql_mode = 'ONLY_FULL_GROUP_BY'");
             }
         }
@@ -179,6 +226,8 @@ impl SeedComparison {
             return self.read(&writer.statement(), report).await;
         }
         let (sql, table) = writer.change();
+        let view = writer.tables.iter().find(|it| it.name == table);
+        let table = view.and_then(|it| it.base).unwrap_or(table);
         self.write(&sql, &[], table, &mut writer.dice, report).await
     }
 
@@ -358,6 +407,9 @@ impl SeedComparison {
                     .judge(sql.as_bytes(), expected, found)
                     .await?
                 {
+                    Judgement::Wrong if expected.is_like(&with_zeroed_dates(found)) => {
+                        Judgement::Fault
+                    }
                     Judgement::Wrong if self.agree_untransformed(sql).await? => Judgement::Fault,
                     other => other,
                 },
@@ -366,12 +418,29 @@ impl SeedComparison {
     }
 
     async fn agree_untransformed(&mut self, sql: &str) -> Result<bool> {
-        self.control("SET optimizer_switch = 'semijoin=off,materialization=off'")
-            .await?;
+        self.control(UNTRANSFORMED).await?;
         let (expected, found) = self.both(sql).await?;
         self.control("SET optimizer_switch = DEFAULT").await?;
         Ok(expected.difference(&found).is_none()
             || expected.is_like(&found) && !has_order(sql.as_bytes()))
+    }
+
+    /// Runs a write again without the optimizer's transformations of subqueries, on the one server alone.
+    async fn change_agrees_untransformed(
+        &mut self,
+        (sql, values): (&str, &[Value]),
+        table: &str,
+        found: &StatementResult,
+    ) -> Result<bool> {
+        self.whole
+            .query_drop(format!("ROLLBACK; BEGIN; {UNTRANSFORMED}"))
+            .await?;
+        let again = run_with(&mut self.whole, sql.as_bytes(), values).await?;
+        self.whole
+            .query_drop("SET optimizer_switch = DEFAULT")
+            .await?;
+        let (whole, parts) = self.both(&format!("SELECT * FROM {table}")).await?;
+        Ok(again.is_like(found) && whole.is_like(&parts))
     }
 
     /// Tries to find a shorter statement that also gives a wrong result, with the same error codes.
@@ -436,6 +505,12 @@ impl SeedComparison {
             .or(by_index(sql, &expected, &found))
         {
             Some(reason) => report.add_open(&reason, sql),
+            None if self
+                .change_agrees_untransformed((sql, values), table, &found)
+                .await? =>
+            {
+                report.add_open("MySQL contradicts itself", sql)
+            }
             None => self.tell(
                 &format!("{sql} {values:?}"),
                 &(expected.beside(&found) + &whole.beside(&parts) + &sent),
@@ -446,38 +521,12 @@ impl SeedComparison {
     }
 }
 
-/// The error message, if the statement was refused only when sharded: as unsupported (error 1235), or for an invalid
-/// sharding key that IGNORE would adjust on a single server.
-fn refusal<'a>(
-    sql: &str,
-    expected: &StatementResult,
-    found: &'a StatementResult,
-) -> Option<&'a str> {
-    match found {
-        _ if expected.code() == found.code() => None,
-        StatementResult::Failed {
-            code: 1235,
-            message,
-        } => Some(message),
-        StatementResult::Failed {
-            code: 1048 | 1406,
-            message,
-        } if message.contains("shard") => Some(message),
-        // A documented difference: a row sent to its shard alone becomes a one-row INSERT, which rejects a bad NULL in
-        // every sql_mode.
-        StatementResult::Failed {
-            code: 1048,
-            message,
-        } if expected.code().is_none() && sql.contains("), (") => Some(message),
-        _ => None,
-    }
-}
-
 /// Recreates the tables of a schema, and leaves it as the session's default database.
 async fn create(conn: &mut Conn, schema: &str, tables: &[Table]) -> Result<()> {
     conn.query_drop(format!("USE `{schema}`")).await?;
     let all = tables
         .iter()
+        .filter(|it| it.base.is_none())
         .map(|it| (it.path(), it.definition()))
         .chain(tables::lookups())
         .chain(tables::SUBSCRIBERS.map(|it| (it.0.to_owned(), it.1.to_owned())));
@@ -491,6 +540,18 @@ async fn create(conn: &mut Conn, schema: &str, tables: &[Table]) -> Result<()> {
         ] {
             conn.query_drop(&sql).await.context(sql)?;
         }
+    }
+    let views = tables.iter().filter_map(Table::view);
+    for sql in views.filter(|_| schema.starts_with(KEYSPACE)) {
+        let own: Option<String> = conn.query_first("SELECT @@collation_connection").await?;
+        conn.query_drop("SET collation_connection = utf8mb4_bin")
+            .await?;
+        conn.query_drop(&sql).await.context(sql)?;
+        conn.query_drop(format!(
+            "SET collation_connection = {}",
+            own.unwrap_or_default()
+        ))
+        .await?;
     }
     Ok(())
 }

@@ -22,6 +22,8 @@ pub struct Table {
     /// The number of leading columns that form the primary key.
     pub primary_count: usize,
     pub is_indexed: bool,
+    /// Set if this is a view, which has the columns and most rows of that table.
+    pub base: Option<&'static str>,
 }
 
 impl Column {
@@ -70,6 +72,9 @@ const FORMS: [Form; 14] = [
     ),
     ("country", "", &[("id", Kind::Small)], 0),
 ];
+
+/// Each view with its table.
+const VIEWS: [(&str, &str); 2] = [("some_orders", "orders"), ("some_members", "member")];
 
 /// The tables that own two lookup vindexes each, with the prefix of those vindexes' type names.
 const OWNERS: [(&str, &str); 2] = [("account", ""), ("member", "consistent_")];
@@ -151,10 +156,16 @@ const OTHERS: [(&str, Kind); 30] = [
 
 /// Generates all tables. `has_vectors` allows VECTOR columns, which need MySQL 9.
 pub fn tables(dice: &mut Dice, has_vectors: bool) -> Vec<Table> {
-    FORMS
-        .iter()
-        .map(|form| table(form, dice, has_vectors))
-        .collect()
+    let mut all = Vec::from_iter(FORMS.iter().map(|form| table(form, dice, has_vectors)));
+    for (name, base) in VIEWS {
+        let view = all.iter().find(|it| it.name == base).map(|it| Table {
+            name,
+            base: Some(base),
+            ..it.clone()
+        });
+        all.extend(view);
+    }
+    all
 }
 
 fn table(form: &Form, dice: &mut Dice, has_vectors: bool) -> Table {
@@ -198,6 +209,7 @@ fn table(form: &Form, dice: &mut Dice, has_vectors: bool) -> Table {
         },
         primary_count: keys.len(),
         is_indexed: dice.chance(50),
+        base: None,
     }
 }
 
@@ -209,6 +221,14 @@ impl Table {
         } else {
             format!("judge.{}", self.name)
         }
+    }
+
+    /// The statement that creates the view. Its condition depends on the collation of the session that sends it.
+    pub fn view(&self) -> Option<String> {
+        let (name, base, key) = (self.name, self.base?, self.columns[0].name);
+        Some(format!(
+            "CREATE OR REPLACE VIEW {name} AS SELECT * FROM {base} WHERE IF({key} IN (2, 49), 'SHOWN', 'shown') = 'shown'"
+        ))
     }
 
     pub fn definition(&self) -> String {
@@ -298,5 +318,7 @@ pub fn vschema() -> String {
 pub fn is_name(word: &str) -> bool {
     let of_form =
         |(name, _, keys, _): &Form| *name == word || keys.iter().any(|(column, _)| *column == word);
-    FORMS.iter().any(of_form) || OTHERS.iter().any(|(column, _)| *column == word)
+    FORMS.iter().any(of_form)
+        || VIEWS.iter().any(|it| it.0 == word)
+        || OTHERS.iter().any(|(column, _)| *column == word)
 }

@@ -50,8 +50,13 @@ const SAME: &[&str] = &[
     "SET NAMES utf8mb4 COLLATE utf8mb4_bin",
     "CREATE VIEW labelled AS SELECT id, IF(is_open, 'ok', 'OK') AS label FROM sale",
     "CREATE VIEW open_sales AS SELECT id FROM labelled WHERE label = 'ok'",
+    "CREATE VIEW shut AS SELECT id, buyer FROM sale WHERE IF(is_open, 'ok', 'OK') IN ('OK', 'no') OR CONCAT('a', id) LIKE 'A%'",
     "SET NAMES utf8mb4",
     "SELECT id FROM open_sales ORDER BY id",
+    "SELECT id FROM shut ORDER BY id",
+    "UPDATE shut SET buyer = 11",
+    "SELECT s.id FROM shut s JOIN town t ON t.id = s.id + 2 ORDER BY 1 FOR UPDATE OF s, t",
+    "SELECT id, COUNT(*) FROM sale GROUP BY id WITH ROLLUP UNION ALL SELECT 0, 0 ORDER BY 1",
     "LOAD DATA LOCAL INFILE 'short' INTO TABLE sale",
     "SELECT * FROM sale WHERE buyer IS NULL OR id > 1 ORDER BY id",
     "ALTER DATABASE CHARACTER SET utf8mb4 COLLATE utf8mb4_0900_as_cs",
@@ -153,6 +158,8 @@ async fn refusals(whole: &mut Conn, split: &mut Conn) -> Result<()> {
             expect(conn, sql, error).await?;
         }
     }
+    expect(split, "REPLACE INTO noted VALUES (4, 'x')", Some(1235)).await?;
+    expect(split, "SELECT 1 FROM noted USE INDEX (PRIMARY)", Some(1176)).await?;
     let upsert =
         "INSERT INTO town (id) SELECT id FROM tag ON DUPLICATE KEY UPDATE zip = (tag.name = 'FIX')";
     expect(split, upsert, Some(1235)).await?;

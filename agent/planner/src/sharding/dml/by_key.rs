@@ -215,7 +215,7 @@ impl<'s, 'a> Change<'s, 'a> {
                 query.text(format!(" AS vt_again{place}"));
             }
         }
-        self.add_clauses(&mut query)?;
+        self.add_clauses(&mut query, &identity)?;
         let columns = self.used.columns(statement);
         let targets = self.asked.iter().map(|it| &self.assigned[*it].0);
         let mut items = Item::all(columns, &self.identity);
@@ -313,7 +313,7 @@ impl<'s, 'a> Change<'s, 'a> {
     }
 
     /// Adds the clauses that select the rows which the statement matches, and lock them.
-    fn add_clauses(&self, query: &mut QueryBuilder<'_>) -> Result<(), Refusal> {
+    fn add_clauses(&self, query: &mut QueryBuilder<'_>, key: &[Vec<u8>]) -> Result<(), Refusal> {
         let tree = self.statement.tree;
         let root = tree.root();
         let mut sorts = tree.items(root, NodeKind::OrderBy);
@@ -334,6 +334,11 @@ impl<'s, 'a> Change<'s, 'a> {
                 }
                 _ => continue,
             };
+        }
+        // With IGNORE, the first of two rows gets a unique value. One server usually goes by the primary key.
+        let is_ordering = |it| matches!(it, NodeKind::OrderBy | NodeKind::Limit { .. });
+        if self.statement.ignores() && tree.child(root, is_ordering).is_none() {
+            query.text(" ORDER BY ").text(key.join(&b", "[..]));
         }
         query.locks_of_write();
         Ok(())

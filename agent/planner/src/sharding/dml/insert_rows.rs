@@ -136,8 +136,11 @@ impl<'a> InsertRows<'a> {
         columns.find(|it| it.name.eq_ignore_case(name))
     }
 
-    fn default(&self, column: &str) -> Option<&'a str> {
-        self.column(column)?.default.as_deref()
+    /// In strict mode, the shard refuses a row that would get the implicit value.
+    fn default(&self, name: &str) -> Option<&'a str> {
+        let column = self.column(name)?;
+        let implicit = || column.implicit_value().filter(|_| column.lacks_default);
+        column.default.as_deref().or_else(implicit)
     }
 
     /// The row's value for the column as a literal, or `None` if it is unknown.
@@ -172,9 +175,6 @@ impl<'a> InsertRows<'a> {
             Value::Given(node) => return statement.literals().stored(node, kind),
             Value::Default(default) => default,
         };
-        // In strict mode, the shard refuses the row.
-        let implicit = self.column(column).filter(|it| it.lacks_default);
-        let default = default.or(implicit.and_then(Column::implicit_value));
         default.map_or(Key::Anywhere, |it| {
             stored_literal(it.as_bytes(), options, kind)
         })

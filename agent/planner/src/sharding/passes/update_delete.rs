@@ -84,8 +84,19 @@ pub fn check_targets(statement: &Statement<'_>) -> Result<(), Refusal> {
             return None;
         };
         let keyspace = catalog.keyspace(schema.map(|it| it.name_of(sql)).as_deref())?;
+        let details = catalog.details(keyspace.name, &name.name_of(sql));
+        let base = details.and_then(|it| {
+            it.view
+                .as_ref()
+                .filter(|it| !it.is_read_only)?
+                .only_table
+                .clone()
+        });
         Some((
-            (keyspace.name, name.name_of(sql)),
+            (
+                keyspace.name,
+                base.map_or_else(|| name.name_of(sql), Into::into),
+            ),
             table.alias.unwrap_or(name).name_of(sql),
         ))
     };

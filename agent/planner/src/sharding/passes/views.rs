@@ -1,21 +1,26 @@
 //! Expands views. Each shard's view covers only its own rows, which gives wrong results for groups, limits and joins.
 //! So the view's name is replaced by its query, and a write through a view goes to the base table.
 
+mod collations;
 mod writes;
 
+use std::collections::BTreeSet;
+
 use vt_sql::{
-    ClientCharset, LexOptions, Lexer, TokenKind,
+    ClientCharset, LexOptions, Lexer, Span, TokenKind,
     splice::{Splices, quoted},
-    syntax::{Literal, NodeId, NodeKind},
+    syntax::{NodeId, NodeKind},
 };
 
 use super::pass::{PassOutcome::Unchanged, PassResult, rewritten};
+use super::update_delete::check_targets;
 use crate::sharding::catalog::details::View;
 use crate::sharding::context::Statement;
 use crate::sharding::refusal::{Refusal, construct};
+use crate::sharding::route::derived::table_name;
 use crate::sharding::select::listing::{combines_rows, outermost_block};
+use crate::sharding::select::needed_columns::may_read;
 use crate::sharding::select::scan::lock;
-use crate::sharding::select::union_types::{Usage, usage};
 use crate::sharding::sql::select_item::{keep_names, value_of};
 use crate::sharding::table::{RoutedTable, details, kept_view, unqualify};
 
@@ -28,6 +33,7 @@ pub fn run<'a>(statement: &Statement<'a>, all: &mut [RoutedTable<'a>]) -> PassRe
             .as_ref()
             .ok_or(Refusal::Confused)?;
         let changes = statement.names.table(table.id).changes;
+        check_use(statement, table)?;
         if changes
             && statement
                 .catalog
@@ -40,6 +46,7 @@ pub fn run<'a>(statement: &Statement<'a>, all: &mut [RoutedTable<'a>]) -> PassRe
         } else if kept_view(statement, table.keyspace, &table.name).is_some() {
             continue;
         }
+        let view = &*collations::with_own_comparisons(statement, view)?;
         if !changes {
             statement.allowance.claim(view.query.len())?;
             check_strings(statement, table, view)?;
@@ -59,8 +66,48 @@ pub fn run<'a>(statement: &Statement<'a>, all: &mut [RoutedTable<'a>]) -> PassRe
         return Ok(Unchanged);
     }
     unqualify(statement, &views, &mut splices);
+    drop_from_locks(statement, &views, &mut splices);
     keep_names(statement.tree, statement.sql, &mut splices);
     rewritten(splices.apply(statement.sql).bytes)
+}
+
+/// Returns the errors that MySQL has for a view, but not for its query.
+fn check_use(statement: &Statement<'_>, table: &RoutedTable<'_>) -> Result<(), Refusal> {
+    let (tree, used) = (statement.tree, statement.names.table(table.id));
+    let hints = tree.child(used.node, |it| it == NodeKind::IndexHints);
+    let text = hints.map_or(&b""[..], |it| statement.text(it));
+    let mut words = Lexer::new(text, statement.options).map(|it| it.span.name_of(text));
+    match words.find(|it| **it == *b"(").and_then(|_| words.next()) {
+        Some(key) if *key != *b")" => Err(Refusal::NoSuchKey {
+            key: String::from_utf8_lossy(&key).into_owned(),
+            table: String::from_utf8_lossy(&table.name).into_owned(),
+        }),
+        _ => check_targets(statement),
+    }
+}
+
+/// `FOR UPDATE OF` cannot name a derived table. The view's query has the lock instead.
+fn drop_from_locks(statement: &Statement<'_>, views: &[RoutedTable<'_>], splices: &mut Splices) {
+    let Statement { tree, sql, .. } = statement;
+    for lock in BTreeSet::from_iter(views.iter().filter_map(|it| it.lock(statement))) {
+        let is_view = |node: &NodeId| {
+            let last = tree.descendants(*node).last().unwrap_or(*node);
+            let name = tree.span(last).name_of(sql);
+            let mut locked = views.iter().filter(|it| it.lock(statement) == Some(lock));
+            locked.any(|it| *table_name(statement, it.id) == *name)
+        };
+        let named = Vec::from_iter(tree.children(lock));
+        let others = named.iter().filter(|it| !is_view(it));
+        let others = Vec::from_iter(others.map(|it| statement.text(*it)));
+        match (named.first(), named.last()) {
+            (Some(_), _) if others.is_empty() => splices.replace(tree.span(lock), ""),
+            (Some(first), Some(last)) => {
+                let (start, end) = (tree.span(*first).start, tree.span(*last).end);
+                splices.replace(Span { start, end }, others.join(&b", "[..]));
+            }
+            _ => {}
+        }
+    }
 }
 
 /// MySQL shows a view's strings in UTF-8 with backslash escapes. Fails if this session would misread them.
@@ -102,12 +149,17 @@ fn derived(
     if !lock.is_empty() && !statement.reparse(&view.query, |it| Ok(is_merged(it)))? {
         lock.clear();
     }
-    let mut text = [
-        b"(",
-        &with_own_collation(statement, table, view)?[..],
-        &lock,
-    ]
-    .concat();
+    let mut query = collations::with_own_columns(statement, table, view)?;
+    if !view.renames_columns {
+        let is_read = Vec::from_iter(
+            table
+                .columns(statement)
+                .iter()
+                .map(may_read(statement, table)),
+        );
+        query = statement.reparse(&query, |it| Ok(without_unread(it, &is_read)))?;
+    }
+    let mut text = [b"(", &query[..], &lock].concat();
     text.extend([b") AS ", &alias(statement, table)[..]].concat());
     if view.renames_columns {
         let columns = table.columns(statement).iter();
@@ -117,82 +169,25 @@ fn derived(
     Ok(text)
 }
 
-/// The view's query, in which a column that gets its collation from a string has the view's, and not the session's.
-fn with_own_collation(
-    statement: &Statement<'_>,
-    table: &RoutedTable<'_>,
-    view: &View,
-) -> Result<Vec<u8>, Refusal> {
-    let (columns, collation) = (table.columns(statement), &view.collation);
-    if statement
-        .catalog
-        .collation()
-        .is_none_or(|it| it == collation)
-    {
-        return Ok(view.query.clone());
+/// The view's query without the columns that the statement does not read, which would be copied between replica sets.
+fn without_unread(view: &Statement<'_>, is_read: &[bool]) -> Vec<u8> {
+    let (tree, mut splices) = (view.tree, Splices::default());
+    // These clauses may name a column by its alias.
+    let has_aliases = |it| matches!(tree.kind(it), NodeKind::OrderBy | NodeKind::Having);
+    let list = outermost_block(view)
+        .filter(|_| is_merged(view) && !tree.descendants(tree.root()).any(has_aliases))
+        .and_then(|it| tree.child(it.node, |it| it == NodeKind::SelectList));
+    if let Some(list) = list {
+        let items = tree.children(list).zip(is_read);
+        let read = Vec::from_iter(items.filter(|it| *it.1).map(|it| view.text(it.0)));
+        let text = if read.is_empty() {
+            b"1".to_vec()
+        } else {
+            read.join(&b", "[..])
+        };
+        splices.replace(tree.span(list), text);
     }
-    check_binary_session(statement, table, view)?;
-    let charset = collation.split('_').next().unwrap_or_default();
-    statement.reparse(&view.query, |query| {
-        let (tree, mut splices) = (query.tree, Splices::default());
-        let mut open = vec![tree.root()];
-        while let Some(node) = open.pop() {
-            match tree.kind(node) {
-                NodeKind::Query | NodeKind::SetOperation { .. } | NodeKind::Subquery => {
-                    open.extend(tree.children(node))
-                }
-                NodeKind::Select { .. } => {
-                    for (item, column) in tree.items(node, NodeKind::SelectList).zip(columns) {
-                        let value = value_of(tree, item);
-                        let is_string = |it| tree.kind(it) == NodeKind::Literal(Literal::Text);
-                        if column.collation == *collation && tree.descendants(value).any(is_string)
-                        {
-                            splices.insert(tree.span(value).start, "CONVERT(");
-                            splices.insert(
-                                tree.span(value).end,
-                                format!(" USING {charset}) COLLATE {collation}"),
-                            );
-                        }
-                    }
-                }
-                _ => {}
-            }
-        }
-        Ok(splices.apply(query.sql).bytes)
-    })
-}
-
-/// MySQL compares a string of the view with one of the query by the session's collation if that is a binary one. A
-/// collation that the view's string is given would win instead.
-fn check_binary_session(
-    statement: &Statement<'_>,
-    table: &RoutedTable<'_>,
-    view: &View,
-) -> Result<(), Refusal> {
-    let tree = statement.tree;
-    let is_binary = |it: &str| it.ends_with("_bin");
-    if !statement.catalog.collation().is_some_and(is_binary) || is_binary(&view.collation) {
-        return Ok(());
-    }
-    let is_string = |query: &Statement<'_>, node| {
-        let mut nodes = query.tree.descendants(node);
-        nodes.any(|it| query.tree.kind(it) == NodeKind::Literal(Literal::Text))
-    };
-    let computed = statement.reparse(&view.query, |query| {
-        let mut lists = query.tree.descendants(query.tree.root());
-        let list = lists.find(|it| query.tree.kind(*it) == NodeKind::SelectList);
-        let items = list.into_iter().flat_map(|it| query.tree.children(it));
-        Ok(Vec::from_iter(items.map(|it| is_string(query, it))))
-    })?;
-    let columns = table.columns(statement).iter().zip(computed);
-    let mut columns = columns.filter(|it| it.1 && it.0.collation == view.collation);
-    match columns.find(|it| usage(statement, &it.0.name) == Usage::Computed) {
-        Some((column, _)) if is_string(statement, tree.root()) => construct(format!(
-            "comparing column {} of a view, which computes it from strings, in a session with a binary collation; use the view's, {}",
-            column.name, view.collation
-        )),
-        _ => Ok(()),
-    }
+    splices.apply(view.sql).bytes
 }
 
 fn is_merged(view: &Statement<'_>) -> bool {

@@ -32,7 +32,9 @@ pub fn needed<'a>(
             table: String::from_utf8_lossy(&table.name).into_owned(),
         });
     }
-    let filters = index.filters_of(table.id).filter(|it| it.is_repeatable);
+    // If no shard is asked, only the answering server can report an error in a condition.
+    let filters = index.filters_of(table.id);
+    let filters = filters.filter(|it| it.is_repeatable && !table.shards.is_empty());
     let filters: Vec<NodeId> = filters.map(|it| it.condition).collect();
     let mut left_to_shards = table.reduction.subqueries.clone();
     left_to_shards.extend(text_search::conditions(statement, table));
@@ -90,6 +92,15 @@ pub fn needed<'a>(
         columns,
         left_to_shards,
     })
+}
+
+/// Whether the statement may read this column of the table.
+pub fn may_read(statement: &Statement<'_>, table: &RoutedTable<'_>) -> impl Fn(&Column) -> bool {
+    let reads_all =
+        reads_all(statement, table) || !statement.index.peculiarities().unknown_columns.is_empty();
+    let mentions = mentions(statement, table).into_iter();
+    let names = Vec::from_iter(mentions.map(|it| it.name_of(statement.sql).into_owned()));
+    move |column| reads_all || names.iter().any(|it| column.name.eq_ignore_case(it))
 }
 
 /// The names that may refer to a column of the table, in the order of the text.

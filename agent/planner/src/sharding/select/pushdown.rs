@@ -38,7 +38,7 @@ use super::needed_columns::needed;
 use super::scan::shards_by_set;
 use super::text_search;
 use super::union_branches::limits_rows;
-use crate::sharding::catalog::column::Column;
+use crate::sharding::catalog::column::{Column, ColumnKind};
 use crate::sharding::context::Statement;
 use crate::sharding::route::derived::select_of;
 use crate::sharding::route::unit::{Unit, is_sharded_by};
@@ -368,7 +368,11 @@ impl<'s, 'a> Pushdown<'s, 'a> {
     fn partial(&self, node: NodeId, text: Vec<u8>, column: Option<Column>) -> usize {
         let Statement { tree, sql, .. } = self.statement;
         let mut partials = self.partials.borrow_mut();
-        if let Some(known) = partials.iter().position(|it| it.text == text) {
+        // MySQL gives two copies of a derived table's BIT column the same name if it sorts by them.
+        let bare = |it: &[u8]| Vec::from_iter(it.iter().copied().filter(|it| *it != b'`'));
+        let is_bit = column.as_ref().is_some_and(|it| it.kind == ColumnKind::Bit);
+        let is_same = |it: &Partial| it.text == text || is_bit && bare(&it.text) == bare(&text);
+        if let Some(known) = partials.iter().position(is_same) {
             return known;
         }
         partials.push(Partial {

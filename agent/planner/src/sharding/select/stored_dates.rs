@@ -120,12 +120,26 @@ fn has_plain_column(statement: &Statement<'_>, node: NodeId) -> bool {
     }
 }
 
+/// Whether the type of a CAST or CONVERT is DATE, TIME, DATETIME or YEAR.
+fn has_word_of_dates(text: &[u8]) -> bool {
+    let is_it = |it: &[u8]| {
+        [b"DATE", b"TIME", b"YEAR"]
+            .iter()
+            .any(|word| it.eq_ignore_ascii_case(*word))
+    };
+    text.windows(4).any(is_it)
+}
+
 fn can_be_lenient(statement: &Statement<'_>, all: &[RoutedTable<'_>]) -> bool {
-    let tree = statement.tree;
+    let Statement { tree, sql, .. } = statement;
+    let first_end = |call| tree.children(call).nth(1).map(|it| tree.span(it).end);
     let call_depends_on_mode = |call| {
         let first = tree.children(call).nth(1).map(|it| tree.bare(it));
         let first = first.and_then(|it| TableColumn::of(statement, it)?.stored(statement, all));
-        statement.calls(call, MAKE_DATES)
+        let type_name = first_end(call).map(|it| &sql[it..tree.span(call).end]);
+        let makes_no_date = statement.calls(call, "CAST CONVERT")
+            && type_name.is_some_and(|it| !has_word_of_dates(it));
+        statement.calls(call, MAKE_DATES) && !makes_no_date
             || statement.calls(call, READ_DATES) && !first.is_some_and(is_date)
     };
     let depends_on_mode = |node| match tree.kind(node) {

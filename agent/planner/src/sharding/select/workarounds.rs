@@ -2,7 +2,7 @@
 //! rewritten to give the same result, or refused.
 
 use vt_sql::{
-    splice::Splices,
+    splice::{Splices, quoted},
     syntax::{Function, NodeId, NodeKind, Operator, Test, Tree},
     value::Form,
 };
@@ -16,7 +16,7 @@ use crate::sharding::refusal::{Refusal, construct};
 use crate::sharding::route::whole_groups::{key_of, own_order};
 use crate::sharding::sql::clauses::only_block;
 use crate::sharding::sql::select_item::value_of;
-use crate::sharding::table::RoutedTable;
+use crate::sharding::table::{RoutedTable, routed};
 
 /// Applies all workarounds to a statement that reads a union of shards.
 pub fn put_workarounds(
@@ -70,6 +70,9 @@ fn avoid_subquery_lookups(
     for (node, (subquery, is_negated)) in nodes.filter_map(|it| Some((it, membership(tree, it)?))) {
         let mut conditions = statement.names.blocks.iter().flat_map(|it| &it.conditions);
         let is_semi_join = !is_negated && conditions.any(|it| it.node == node);
+        // The test applies to the groups, so it cannot use an index on the union.
+        let has_groups =
+            only_block(statement, subquery).is_some_and(|it| combines_rows(statement, it));
         let mut inner = tree.descendants(subquery);
         let list = inner.find(|it| tree.kind(*it) == NodeKind::SelectList);
         for value in list
@@ -80,6 +83,7 @@ fn avoid_subquery_lookups(
             // Add 0 to a BIT column: in every version, an automatic index on it compares a string by bytes, not as a
             // number.
             if !is_semi_join
+                && !has_groups
                 && (ColumnResolver { statement, all })
                     .stored(value)
                     .is_some_and(|it| it.1.kind == ColumnKind::Bit)
@@ -195,7 +199,7 @@ fn put_zero_dates(statement: &Statement<'_>, all: &[RoutedTable<'_>], splices: &
     }
 }
 
-/// Refuses ROLLUP with a constant GROUP BY key or in a UNION, where the result varies with MySQL's execution plan.
+/// Refuses ROLLUP with a constant GROUP BY key, where the result varies with MySQL's execution plan.
 fn check_rollups(statement: &Statement<'_>) -> Result<(), Refusal> {
     let tree = statement.tree;
     for block in &statement.names.blocks {
@@ -212,13 +216,46 @@ fn check_rollups(statement: &Statement<'_>) -> Result<(), Refusal> {
                 "WITH ROLLUP of a constant, over several shards; leave it out of GROUP BY",
             );
         }
-        if !tree.children(block.query).any(|it| it == block.node) {
-            return construct(
-                "WITH ROLLUP in a UNION branch, over several shards; write that branch as SELECT * FROM (...) AS branch",
-            );
-        }
     }
     Ok(())
+}
+
+/// Puts each UNION branch with ROLLUP into a derived table: its total rows would vary with MySQL's execution plan.
+pub fn with_derived_rollups(statement: &Statement<'_>, all: &[RoutedTable<'_>]) -> Option<Vec<u8>> {
+    let (tree, mut splices) = (statement.tree, Splices::default());
+    for block in &statement.names.blocks {
+        let has_rollup = tree.child(block.node, |it| it == NodeKind::GroupBy { rollup: true });
+        // MySQL takes a derived table for empty if a key of its base table finds no row, and so would lose the total.
+        let is_whole =
+            |it: &_| routed(all, *it).is_some_and(|it| it.is_copied || it.shards.len() == 1);
+        if has_rollup.is_none()
+            || block.tables.iter().all(is_whole)
+            || tree.children(block.query).any(|it| it == block.node)
+        {
+            continue;
+        }
+        let items = Vec::from_iter(tree.items(block.node, NodeKind::SelectList));
+        let name = |item: &NodeId| match (tree.kind(*item), tree.children(*item).last()) {
+            (NodeKind::Aliased | NodeKind::Column, Some(name)) => {
+                tree.span(name).name_of(statement.sql).into_owned()
+            }
+            _ => statement.text(*item).to_vec(),
+        };
+        // A derived table's names must be short and differ, so it numbers its columns.
+        let numbers = Vec::from_iter((0..items.len()).map(|it| format!("c{it}")));
+        let named = items.iter().zip(&numbers);
+        let list = named.map(|(item, it)| [it.as_bytes(), b" AS ", &quoted(&name(item))].concat());
+        let (list, names) = if items.iter().any(|it| tree.kind(*it) == NodeKind::Star) {
+            (b"*".to_vec(), String::new())
+        } else {
+            let names = format!(" ({})", numbers.join(", "));
+            (Vec::from_iter(list).join(&b", "[..]), names)
+        };
+        let span = tree.span(block.node);
+        splices.insert(span.start, [b"SELECT ", &list[..], b" FROM ("].concat());
+        splices.insert(span.end, format!(") AS branch{names}"));
+    }
+    (!splices.is_empty()).then(|| splices.apply(statement.sql).bytes)
 }
 
 /// Refuses a UNION of a date with MIN() or MAX() of a TIME. MySQL adds the time to the current date if its plan has a

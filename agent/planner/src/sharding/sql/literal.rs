@@ -123,6 +123,8 @@ impl<'a> Literals<'a> {
                 number.map_or(key, |it| within(it, min, max))
             }
             _ if kind.is_string() && is_stored_as_written(text) => Key::Text(text.into()),
+            _ if kind.is_string() && text.eq_ignore_ascii_case(b"TRUE") => Key::Text(b"1".into()),
+            _ if kind.is_string() && text.eq_ignore_ascii_case(b"FALSE") => Key::Text(b"0".into()),
             (_, key) => key,
         };
         if let (Key::Text(text), ColumnKind::FixedBinary(length)) = (&mut key, kind)

@@ -134,6 +134,12 @@ pub fn written_through(
     let alias = alias(statement, table);
     let base = statement.reparse(&view.query, |query| Ok(Updatable::of(query, &alias)))?;
     let base = base.ok_or_else(|| refuse("which joins, groups or limits rows"))?;
+    if base.condition.is_some() && matches!(tree.kind(root), NodeKind::Insert { replace: true, .. })
+    {
+        return Err(refuse(
+            "as a REPLACE, which could delete rows that the view hides",
+        ));
+    }
     let shown = table.columns(statement);
     let column = |index: Option<usize>| {
         let found = index.and_then(|it| base.columns.get(it)?.as_deref());
