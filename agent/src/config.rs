@@ -66,12 +66,11 @@ pub struct TlsFiles {
 }
 
 /// How connections to the MySQL servers of other hosts are encrypted.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ServerTls {
     /// The router's statements are sent unencrypted; all other connections are encrypted.
     Off,
     /// Encrypted, without verifying the server's certificate.
-    #[default]
     Encrypt,
     /// Encrypted, and the server's certificate must name its host and be signed by a CA from `[tls]`.
     Verify,
@@ -166,13 +165,14 @@ impl Config {
         self.router.as_ref()?.cell.as_ref().or(own)
     }
 
-    /// The file with the CAs that verify the servers of other hosts. None: any certificate is accepted.
+    /// The certificate that mysqld shows, and the CAs that verify the servers of other hosts. None: nothing is verified.
+    pub fn server_files(&self) -> Option<&ControlTls> {
+        let verifies = self.server_tls == ServerTls::Verify;
+        self.tls.as_ref().filter(|_| verifies)
+    }
+
     pub fn server_ca(&self) -> Option<&Path> {
-        let files = self
-            .tls
-            .as_ref()
-            .filter(|_| self.server_tls == ServerTls::Verify);
-        files.map(|it| it.ca.as_path())
+        self.server_files().map(|it| it.ca.as_path())
     }
 
     /// The TLS settings for the agent's own connections to the servers of other hosts.
@@ -272,12 +272,18 @@ fn resolve(path: &Path, table: toml::Table, errors: &mut Vec<String>) -> Option<
         let file = PasswordFile::load(&path, has_tablet).map_err(|found| errors.extend(found));
         Some(Credentials::new(path, file.ok()?))
     });
+    // An agent on loopback has no other hosts.
+    let by_default = if tls.is_some() && !http_listen?.ip().is_loopback() {
+        ServerTls::Verify
+    } else {
+        ServerTls::Encrypt
+    };
     Some(Config {
         coordinators,
         data_dir: data_dir?,
         http_listen: http_listen?,
         tls,
-        server_tls: server_tls.or(of_router).unwrap_or_default(),
+        server_tls: server_tls.or(of_router).unwrap_or(by_default),
         credentials: credentials?,
         tablet: tablet.zip(mysqld),
         router: match router {

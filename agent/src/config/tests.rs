@@ -93,6 +93,17 @@ fn a_tablet_without_a_router_may_enable_verification_of_server_certificates() {
 }
 
 #[test]
+fn servers_are_verified_by_default_unless_the_agent_is_on_loopback() {
+    for (address, verifies) in [("0.0.0.0:15201", true), ("127.0.0.1:15201", false)] {
+        let (_dir, loaded) = load_text(|dir| {
+            let text = complete(dir).replace("server_tls = 'verify'\n", "");
+            text.replace("127.0.0.1:15201", address)
+        });
+        assert_eq!(loaded.unwrap().server_ca().is_some(), verifies);
+    }
+}
+
+#[test]
 fn applier_wait_max_defaults_to_five_seconds_and_can_be_configured() {
     for (line, seconds) in [("", 5), ("applier_wait_max_s = 600\n", 600)] {
         let section = format!("[mysqld]\n{line}");

@@ -1,6 +1,5 @@
-//! Makes mysqld reload its TLS files when they change. mysqld may use the agent's certificate (`ssl_cert`, `ssl_key`
-//! and `ssl_ca` in the include file), and by itself reads it only at startup. This module never chooses the
-//! certificate.
+//! Makes mysqld reload its TLS files when they change. mysqld may use the agent's certificate, and by itself reads it
+//! only at startup.
 
 use std::{
     path::{Path, PathBuf},

@@ -13,6 +13,7 @@ use std::{
 };
 
 use nix::sys::resource::{Resource, getrlimit};
+use vt_tls::files::TlsFiles;
 
 use super::{Layout, safe_settings, version::Version};
 use crate::guard::{SOCKET_PATH_LENGTH_MAX, write_durably};
@@ -47,6 +48,8 @@ pub struct Settings {
     pub innodb_buffer_pool_size: Option<String>,
     /// The user's include file.
     pub include: Option<PathBuf>,
+    /// The certificate that mysqld shows, unless the include file names one. None: it generates its own.
+    pub tls: Option<TlsFiles>,
     /// The OS user that mysqld switches to. Needed if the agent runs as root; see [`default_user`].
     pub user: Option<String>,
 }
@@ -107,12 +110,24 @@ impl Settings {
         for (key, value) in self.defaults(purpose) {
             let _ = writeln!(text, "{key}={value}");
         }
+        let included = include_text(self.include.as_deref());
+        if let Some(tls) = &self.tls
+            && !include_sets(&included, "ssl_cert")
+        {
+            for (key, path) in [
+                ("cert", &tls.certificate),
+                ("key", &tls.key),
+                ("ca", &tls.ca),
+            ] {
+                let _ = writeln!(text, "ssl_{key}={}", printable(path)?);
+            }
+        }
         if let Some(include) = &self.include {
             check_include(include)?;
             let _ = writeln!(text, "!include {}", printable(include)?);
         }
         text.push_str("[mysqld]\n");
-        for (key, value) in safe_settings::corrections(&include_text(self.include.as_deref())) {
+        for (key, value) in safe_settings::corrections(&included) {
             // The `loose_` prefix makes mysqld ignore a setting that it does not know; not every release has all of
             // these.
             let _ = writeln!(text, "loose_{key}={value}");
@@ -479,7 +494,26 @@ mod tests {
             port: 15206,
             innodb_buffer_pool_size: None,
             include: None,
+            tls: None,
             user: None,
+        }
+    }
+
+    #[test]
+    fn mysqld_shows_the_agents_certificate_unless_the_include_file_names_another() {
+        let directory = tempfile::tempdir().unwrap();
+        let (include, mut settings) = (directory.path().join("own"), settings(directory.path()));
+        settings.include = Some(include.clone());
+        settings.tls = Some(TlsFiles {
+            certificate: "/c.pem".into(),
+            key: "/k.pem".into(),
+            ca: "/ca.pem".into(),
+        });
+        for (own, is_shown) in [("", true), ("ssl-cert = /own.pem", false)] {
+            fs::write(&include, format!("[mysqld]\n{own}\n")).unwrap();
+            let text = settings.render(Purpose::Run).unwrap();
+            let lines = "ssl_cert=/c.pem\nssl_key=/k.pem\nssl_ca=/ca.pem\n";
+            assert_eq!(text.contains(lines), is_shown, "{text}");
         }
     }
 

@@ -61,6 +61,7 @@ impl TestTablet {
             host: "127.0.0.1".to_owned(),
             port: ports::address().port(),
             innodb_buffer_pool_size: Some("32M".to_owned()),
+            tls: None,
             include: None,
             user: default_user(directory.path()),
         };

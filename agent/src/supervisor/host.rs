@@ -182,6 +182,7 @@ impl Host {
             port: mysqld.port,
             innodb_buffer_pool_size: mysqld.innodb_buffer_pool_size.clone(),
             include: mysqld.include.clone(),
+            tls: config.server_files().cloned(),
             user: default_user(&config.data_dir),
         };
         let service = Service::new(&layout);
