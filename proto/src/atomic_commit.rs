@@ -50,6 +50,12 @@ impl CommitId {
         Self((u128::from(unix_ms) << 80) | (random >> 48))
     }
 
+    /// When the transaction began its first branch, by its router's clock.
+    #[must_use]
+    pub fn unix_ms(self) -> u64 {
+        (self.0 >> 80) as u64
+    }
+
     #[must_use]
     pub fn parse(text: &[u8]) -> Option<Self> {
         let is_id = text.len() == 32 && text.iter().all(u8::is_ascii_hexdigit);

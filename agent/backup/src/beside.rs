@@ -15,7 +15,7 @@ use self::table::TableCopy;
 use crate::{
     error::{BackupError, Result},
     folder::in_folder,
-    restore::{Restored, lap, revive},
+    restore::{Restored, lap, require_whole_commits, revive},
     rows::STEP_TIME_MAX,
     scratch::Mysqld,
     server::{Queries as _, Server},
@@ -67,6 +67,7 @@ pub async fn restore_beside(
         let (mut scratch, mut restored) =
             revive(store, &order.plan, &order.mysqld, &folder, progress).await?;
         let mut clock = Instant::now();
+        require_whole_commits(&mut scratch, &order.plan).await?;
         switches::repair_all(&mut scratch.connection).await?;
         let moves = order.moves(&mut scratch.connection).await?;
         let copied = copy_all(order, &moves, &mut scratch.connection, progress).await;

@@ -65,6 +65,10 @@ pub enum BackupError {
     Apply(String),
     #[error("{0}")]
     Copy(String),
+    #[error(
+        "a transaction across replica sets, begun at {0}, was still unfinished at that point in time, and could be restored in part: choose a time before it began, or after it ended"
+    )]
+    PartialCommit(String),
     #[error("mysqld failed on the restored copy: {0}")]
     Start(String),
     #[error("the restore's mysqld {0}: free memory on this host, or give it a smaller buffer pool")]
@@ -92,6 +96,7 @@ impl BackupError {
             Self::Room { .. } | Self::Reserve { .. } => "restore.room",
             Self::Apply(_) => "restore.apply",
             Self::Copy(_) => "restore.copy",
+            Self::PartialCommit(_) => "restore.partial_commit",
             Self::Memory(_) => "restore.memory",
             Self::Start(_) => "verify.start",
             Self::Position { .. } => "verify.position",

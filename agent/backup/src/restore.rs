@@ -11,9 +11,12 @@ use std::{
 
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
-use vt_client::ConnectionError;
-use vt_proto::gtid::GtidSet;
-use vt_store::{Plan, Progress, Store, blocking, gtid_text};
+use vt_client::{ConnectionError, QUERY_TIME_MAX};
+use vt_proto::{
+    atomic_commit::{DECISION_SECONDS_MAX, Xid},
+    gtid::GtidSet,
+};
+use vt_store::{Moment, Plan, Progress, Store, blocking, gtid_text};
 
 use crate::{
     error::{BackupError, Result, at},
@@ -108,6 +111,27 @@ pub(crate) async fn revive(
     Ok((scratch, restored))
 }
 
+/// Fails if a branch of an atomic commit has been prepared for so long that the coordinator, which reads the archives only
+/// around the restore's end, may have missed it.
+pub(crate) async fn require_whole_commits(scratch: &mut Scratch, plan: &Plan) -> Result<()> {
+    let rows = scratch
+        .connection
+        .query("XA RECOVER", QUERY_TIME_MAX)
+        .await?;
+    let branches = rows.iter().filter_map(|it| Xid::of_row(it));
+    match branches.map(|it| it.id.unix_ms()).min() {
+        Some(ms) if ms + DECISION_SECONDS_MAX * 1000 < plan.end_us() / 1000 => {
+            Err(BackupError::PartialCommit(vt_store::time(ms)))
+        }
+        _ => Ok(()),
+    }
+}
+
+async fn ends_with_archive(store: &Store, plan: &Plan) -> Result<bool> {
+    let latest = store.plan(&plan.prefix, &Moment::Latest, Some(&plan.base.id));
+    Ok(Box::pin(latest).await?.end_us() <= plan.end_us())
+}
+
 /// Restores a data directory: cleanly shut down, without a server uuid, replication channel or binary log.
 pub async fn restore(store: &Store, order: &Restore, progress: &Progress) -> Result<Restored> {
     let wanted = order.data_dir.clone();
@@ -117,7 +141,13 @@ pub async fn restore(store: &Store, order: &Restore, progress: &Progress) -> Res
         |folder| async move {
             let (mut scratch, mut restored) =
                 revive(store, &order.plan, &order.mysqld, &folder, progress).await?;
-            let mut clock = Instant::now();
+            let (mut clock, plan) = (Instant::now(), &order.plan);
+            // At the end of the archive, the other replica sets still have the decisions, and the agent asks them.
+            if let Err(error) = require_whole_commits(&mut scratch, plan).await
+                && !ends_with_archive(store, plan).await?
+            {
+                return Err(error);
+            }
             switches::repair_all(&mut scratch.connection).await?;
             let tables = Table::all(&mut scratch.connection).await?;
             restored.tables = tables.len() as u64;

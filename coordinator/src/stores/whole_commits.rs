@@ -52,11 +52,7 @@ pub struct Adjustment {
 impl Draft {
     /// The times of the last restored and the first omitted transaction. They are far apart if the primary was down.
     fn span_us(&self) -> (u64, u64) {
-        let last = self
-            .plan
-            .last
-            .as_ref()
-            .map_or(self.plan.base.end_ms * 1000, |it| it.time_us);
+        let last = self.plan.end_us();
         (last, self.plan.next.as_ref().map_or(last, |it| it.time_us))
     }
 

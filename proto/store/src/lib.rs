@@ -36,7 +36,7 @@ pub use location::{StoreConfig, check_url};
 pub use map::{Map, MappedFile, PackName, PageSlot, Run};
 pub use objects::{Object, blocking};
 pub use pack::{Pack, Packer};
-pub use plan::{Excerpt, Moment, Plan};
+pub use plan::{Excerpt, Moment, Plan, time};
 pub use prefix::{Manifest, StorePrefix};
 pub use progress::{Progress, ProgressReport, now_ms};
 pub use segment::{Entry, Segment, SegmentWriter, Transaction};

@@ -65,6 +65,12 @@ pub struct Plan {
 }
 
 impl Plan {
+    /// The time of the last restored transaction.
+    pub fn end_us(&self) -> u64 {
+        let last = self.last.as_ref();
+        last.map_or(self.base.end_ms * 1000, |it| it.time_us)
+    }
+
     /// The restore point that, together with the base backup's id, gives this same plan again.
     pub fn moment(&self) -> Moment {
         if self.exact {
@@ -79,7 +85,7 @@ fn unreachable<T>(text: String) -> Result<T> {
     Err(StoreError::Unreachable(text))
 }
 
-fn time(unix_ms: u64) -> String {
+pub fn time(unix_ms: u64) -> String {
     let time = i64::try_from(unix_ms)
         .ok()
         .and_then(chrono::DateTime::from_timestamp_millis);

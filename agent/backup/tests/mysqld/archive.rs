@@ -4,6 +4,7 @@ use std::{fs, time::Duration};
 
 use tokio::time::{sleep, timeout};
 use vt_backup::{Archive, Beside};
+use vt_proto::atomic_commit::{CommitId, Xid};
 use vt_store::{Moment, Progress};
 
 use crate::testbed::{PATIENCE, Running, Testbed, mysqld};
@@ -30,6 +31,7 @@ async fn point_in_time_restores_work_after_archiver_restarts_a_store_outage_and_
     the_store_is_away(&bed).await;
     probes_that_wait_are_not_lost(&bed).await;
     a_dropped_table_comes_back_beside(&bed).await;
+    a_branch_that_stayed_prepared_is_not_restored(&bed).await;
     let (next, order) = a_failover_takes_a_tail_back(&bed).await;
     gaps_and_contradictions_are_told(&bed, &next, order).await;
 }
@@ -204,6 +206,24 @@ async fn a_dropped_table_comes_back_beside(bed: &Testbed) {
         run("parent").await.unwrap().unwrap_err().code(),
         "restore.copy"
     );
+}
+
+async fn a_branch_that_stayed_prepared_is_not_restored(bed: &Testbed) {
+    let xid = Xid {
+        id: CommitId::new(vt_store::now_ms() - 120_000, 0),
+        number: 1,
+        decider: "other".parse().unwrap(),
+    };
+    let mut archiver = bed.archive(bed.following(&bed.live));
+    let half = write("half");
+    let prepare = format!("XA START {xid}; {half}; XA END {xid}; XA PREPARE {xid}");
+    bed.live.sql(&prepare).await;
+    let amid = Moment::Set(bed.live.executed().await);
+    bed.live.sql(&format!("XA COMMIT {xid}")).await;
+    archiver.catch_up(&bed.live).await;
+    archiver.stop().await;
+    let error = bed.restore(amid, "base", "half").await.unwrap_err();
+    assert_eq!(error.code(), "restore.partial_commit", "{error}");
 }
 
 /// Simulates a failover that loses transactions: the new primary is restored from the old one, up to the kept GTIDs.

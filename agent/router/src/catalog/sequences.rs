@@ -226,10 +226,11 @@ impl History {
     pub fn of(snapshot: &RoutingSnapshot, keyspace: &str) -> Self {
         let route = snapshot.keyspace(keyspace);
         let mut history = Self::default();
-        // The sequence may have moved away from a restored replica set before any router checked it.
+        // The sequence may have moved away from a restored replica set before any router checked it. A deleted one may
+        // have been restored too.
         let left = route.into_iter().flat_map(|it| &it.handovers);
-        for set in left.filter_map(|it| snapshot.replica_set(&it.from)) {
-            history.restores += set.lineage;
+        for set in left.map(|it| snapshot.replica_set(&it.from)) {
+            history.restores += set.map_or(1, |it| it.lineage);
         }
         for shard in route.into_iter().flat_map(|it| &it.shards) {
             if let Some(set) = snapshot.replica_set(&shard.replica_set) {
@@ -238,7 +239,8 @@ impl History {
             }
         }
         if history.restores > 0 {
-            history.restores = snapshot.replica_sets.iter().map(|it| it.lineage).sum();
+            let lineages = snapshot.replica_sets.iter().map(|it| it.lineage);
+            history.restores = 1 + lineages.sum::<u64>();
         }
         history
     }
@@ -313,7 +315,9 @@ mod tests {
             time_ms: 0,
         });
         snapshot.keyspaces = vec![Arc::new(route)];
-        assert_eq!(History::of(&snapshot, "shop").restores, 4);
+        assert_eq!(History::of(&snapshot, "shop").restores, 5);
+        snapshot.replica_sets.clear();
+        assert_eq!(History::of(&snapshot, "shop").restores, 1);
     }
 
     #[test]
