@@ -331,9 +331,9 @@ async fn verdict(
 ) -> Result<Verdict, Failure> {
     let mut verdict = Verdict::default();
     await_routing(worker, |it| it.version.revision.0 >= check.revision).await;
-    let Some(vschema) = compile(&check.vschema).filter(|_| !check.keyspace.is_empty()) else {
+    if check.keyspace.is_empty() {
         return Ok(verdict);
-    };
+    }
     // Wait until this router knows the keyspace, which may have been created a moment ago.
     await_routing(worker, |it| it.keyspace(&check.keyspace).is_some()).await;
     // Add the check to the process list, so that an operator can see it and KILL it.
@@ -351,6 +351,13 @@ async fn verdict(
         },
         &check.keyspace,
     )?;
+    for sql in &check.statements {
+        let lex = LexOptions::default();
+        inspector.check_for_programs(sql.as_bytes(), &lex).await?;
+    }
+    let Some(vschema) = compile(&check.vschema) else {
+        return Ok(verdict);
+    };
     let vschema = if check.new_vschema.is_empty() {
         inspector.with_name_case(&vschema).await?
     } else {

@@ -48,7 +48,14 @@ fn question(state: &State, name: &KeyspaceName, change: Change) -> Option<(Defin
         Change::Schema(statements) | Change::Copy(statements) => (Vec::new(), false, statements),
         Change::Shards => Default::default(),
     };
-    let (vschema, after) = intent::vschema_change(state, name, &tables, replace)?;
+    // Without shards, only the statements of stored programs can do harm.
+    let concerns_programs = |sql: &String| {
+        let sql = sql.to_ascii_lowercase();
+        sql.contains("delete") || sql.contains("trigger")
+    };
+    let is_unsharded = !has_shards && statements.iter().any(concerns_programs);
+    let change = intent::vschema_change(state, name, &tables, replace);
+    let (vschema, after) = change.or(is_unsharded.then(Default::default))?;
     let mut sets = state
         .shards_in(name)
         .filter_map(|it| state.replica_sets.get(&it.value.replica_set));

@@ -234,7 +234,7 @@ impl Inspector<'_> {
     }
 
     /// Fails if one of these new foreign keys cascades between two tables from which a stored program deletes at once.
-    pub async fn check_new_cascades(&self, keys: &[ForeignKey]) -> Result<(), Failure> {
+    pub(super) async fn check_new_cascades(&self, keys: &[ForeignKey]) -> Result<(), Failure> {
         if keys.iter().any(|it| it.delete_rule == "CASCADE") {
             for program in self.programs_at(&self.first, false).await?.all {
                 self.check_deletions_of(&program, keys).await?;

@@ -2,7 +2,7 @@
 
 use vt_planner::ddl::{Changes, Program, Programs};
 use vt_planner::sharding::{Keys, Shard};
-use vt_sql::{LexOptions, cursor::Cursor};
+use vt_sql::{LexOptions, cursor::Cursor, ddl::DdlStatement};
 use vt_vschema::CompiledKeyspace;
 
 use super::{Inspector, refusal};
@@ -57,8 +57,19 @@ impl Inspector<'_> {
         Ok(programs)
     }
 
-    /// The checks of a new program in any keyspace: of its DELETEs, and of the named locks that a trigger takes.
-    pub async fn check_new_program(&self, program: &Program) -> Result<(), Failure> {
+    /// The checks of DDL in any keyspace that concern the statements of stored programs.
+    pub async fn check_for_programs(&self, sql: &[u8], lex: &LexOptions) -> Result<(), Failure> {
+        match Program::of(&DdlStatement::parse(sql, lex)) {
+            Some(program) => self.check_new_program(&program).await,
+            None => {
+                let keys = Changes::read(sql, lex).foreign_keys();
+                self.check_new_cascades(&keys).await
+            }
+        }
+    }
+
+    /// Checks a new program's DELETEs, and the named locks that a trigger takes.
+    async fn check_new_program(&self, program: &Program) -> Result<(), Failure> {
         self.check_deletions_of(program, &[]).await?;
         if program.kind != "trigger" {
             return Ok(());

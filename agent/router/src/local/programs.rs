@@ -1,7 +1,6 @@
 //! The statements of a stored program do not pass the router when they run. So it checks them when the program is created,
 //! and when a foreign key is added that they depend on.
 
-use vt_planner::ddl::{Changes, Program};
 use vt_sql::ddl::{DdlStatement, decode};
 use vt_sql::{Kind, classify};
 
@@ -39,11 +38,5 @@ pub(super) async fn check(executor: &Executor<'_>, sql: &[u8]) -> Result<(), Fai
         return Ok(());
     }
     let inspector = Inspector::new(executor.own_account(), &keyspace)?;
-    match Program::of(&DdlStatement::parse(sql, &state.common.lex)) {
-        Some(program) => inspector.check_new_program(&program).await,
-        None => {
-            let keys = Changes::read(sql, &state.common.lex).foreign_keys();
-            inspector.check_new_cascades(&keys).await
-        }
-    }
+    inspector.check_for_programs(sql, &state.common.lex).await
 }

@@ -44,6 +44,9 @@ pub async fn are_checked(cluster: &LocalCluster, whole: &mut Conn, split: &mut C
         "--strategy=online",
     ];
     is_refused(cluster, &[&apply[..], &zoned].concat(), "time zone").await?;
+    let both = "CREATE PROCEDURE tidy() DELETE b, l FROM box b JOIN lid l ON l.box = b.id";
+    let in_whole = ["schema", "apply", "--keyspace", "whole", "--sql", both];
+    is_refused(cluster, &in_whole, "stop the replicas").await?;
 
     // The record of the new status must exist when the statement returns.
     let event = "CREATE EVENT purge_old ON SCHEDULE EVERY 1 DAY DO DELETE FROM tag";
