@@ -187,10 +187,11 @@ impl RoutingSnapshot {
         found.ok().map(|index| &*self.keyspaces[index])
     }
 
-    /// Whether the replica set can take part in an atomic commit.
+    /// Whether the replica set takes part in atomic commits. One that has not reported yet does: if it cannot, the commit
+    /// is rolled back.
     pub fn commits_atomically(&self, name: &ReplicaSetName) -> bool {
         let set = self.replica_set(name);
-        set.is_some_and(|it| it.atomic_commits == crate::wire::AtomicCommits::Ready)
+        set.is_some_and(|it| it.atomic_commits != crate::wire::AtomicCommits::Unsupported)
     }
 
     pub fn replica_set(&self, name: &ReplicaSetName) -> Option<&ReplicaSetRoute> {

@@ -41,7 +41,7 @@ use crate::execute::Executor;
 use crate::observe::metrics::QueryKind;
 use crate::state::State;
 use crate::state::variables::{self, Mode, Variable, Variables};
-use crate::transaction::mode_in_force;
+use crate::transaction::chosen_mode;
 
 /// A statement that the router answers itself, with the arguments taken from its text.
 pub enum LocalStatement {
@@ -125,7 +125,7 @@ impl LocalStatement {
 
 fn show_variable(worker: &Worker, state: &State, variable: Variable, title: &[u8]) -> LocalReply {
     let mut variables = state.common.variables;
-    let in_force = || Mode::Several(mode_in_force(&worker.topology.load(), state));
+    let in_force = || Mode::Several(chosen_mode(&worker.topology.load(), state, []));
     variables.transaction_mode.get_or_insert_with(in_force);
     let column = match variable {
         Variable::TransactionMode => Column::text(title),

@@ -15,7 +15,6 @@ use vt_proto::cluster::{Kinship, kinship};
 use vt_proto::epoch::Epoch;
 use vt_proto::ids::{KeyspaceName, ReplicaSetName};
 use vt_proto::routing::{KeyspaceRoute, RoutingSnapshot, RoutingVersion, ServingState};
-use vt_proto::wire::AtomicCommits;
 
 pub use self::used_sets::UsedSets;
 
@@ -112,7 +111,6 @@ impl Topology {
                 set.primary = None;
             }
         }
-        keep_atomic_commits(&mut snapshot, &current);
         self.note_table_switches(&current, &snapshot);
         self.shared.alters.note(&current, &snapshot);
         let has_rules = snapshot
@@ -200,17 +198,6 @@ impl Topology {
     }
 }
 
-/// Keeps commits atomic after all coordinators have restarted, until the agents have reported their support again.
-fn keep_atomic_commits(snapshot: &mut Arc<RoutingSnapshot>, before: &RoutingSnapshot) {
-    for index in 0..snapshot.replica_sets.len() {
-        let set = &snapshot.replica_sets[index];
-        if set.atomic_commits == AtomicCommits::Unknown && before.commits_atomically(&set.name) {
-            let set = &mut Arc::make_mut(snapshot).replica_sets[index];
-            Arc::make_mut(set).atomic_commits = AtomicCommits::Ready;
-        }
-    }
-}
-
 #[cfg(test)]
 pub(crate) mod tests {
     use super::*;
@@ -255,19 +242,6 @@ pub(crate) mod tests {
         assert!(!topology.publish(snapshot(4, 1)));
         assert!(topology.publish(snapshot(5, 1)));
         assert_eq!(topology.load().version.revision, Revision(5));
-    }
-
-    #[test]
-    fn atomic_commits_stay_enabled_while_their_support_is_unknown() {
-        use AtomicCommits::{Ready, Unknown, Unsupported};
-        let topology = Topology::default();
-        let told = [Unknown, Ready, Unknown, Unsupported, Unknown].map(|atomic_commits| {
-            let mut next = snapshot(1, 1);
-            Arc::make_mut(&mut next.replica_sets[0]).atomic_commits = atomic_commits;
-            topology.publish(next);
-            topology.load().commits_atomically(&"rs0".parse().unwrap())
-        });
-        assert_eq!(told, [false, true, true, false, false]);
     }
 
     #[test]

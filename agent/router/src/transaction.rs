@@ -27,7 +27,7 @@ use vt_proto::ids::ReplicaSetName;
 use vt_sql::Traits;
 use vt_wire::scanner::Summary;
 
-pub use self::branches::{chosen_mode, mode_in_force};
+pub use self::branches::chosen_mode;
 use self::characteristics::Characteristics;
 pub use self::commit::Committer;
 use self::moves::Moves;

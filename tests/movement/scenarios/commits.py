@@ -123,7 +123,7 @@ def statements_that_xa_refuses_still_work(stage: Stage) -> None:
     session.run("COMMIT")
     session, add = stage.application(other), f"UPDATE {bank.keyspace}.accounts SET balance = balance + 1 WHERE id = {account}"
     session.run("CREATE TABLE t (i INT PRIMARY KEY)", "BEGIN", "INSERT INTO t VALUES (1)", add, "UNLOCK TABLES", "ROLLBACK")
-    session.run("SET autocommit = 0", "LOCK TABLES t WRITE", "INSERT INTO t VALUES (2)", add, "COMMIT", "UNLOCK TABLES")
+    session.run("SET autocommit = 0", "SET transaction_mode = 'multi'", "LOCK TABLES t WRITE", "INSERT INTO t VALUES (2)", add, "COMMIT", "UNLOCK TABLES")
     equal((session.column("SELECT i FROM t"), session.value(f"SELECT SUM(balance) FROM {bank.keyspace}.accounts")), ([2], 1), "the rows")
 
 

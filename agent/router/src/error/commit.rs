@@ -23,7 +23,7 @@ pub enum CommitError {
     )]
     Unproven(String),
     #[error(
-        "vitrail: the transaction was rolled back, because transaction_mode is 'twopc' and {0} and {1} cannot commit it atomically; all their tablets need MySQL 8.4 or newer and a current vt-agent, and the session must not hold LOCK TABLES; or SET transaction_mode = 'multi'"
+        "vitrail: the transaction was rolled back, because {0} and {1} cannot commit it atomically: that needs MySQL 8.4 or newer, and a session without LOCK TABLES; SET transaction_mode = 'multi' commits on one after the other"
     )]
     Unsupported(String, String),
     #[error(

@@ -80,7 +80,7 @@ impl ConsistentSnapshot<'_, '_> {
         let snapshot = self.executor.worker.topology.load();
         let schemas = targets.iter().map(|it| &*it.1.schema);
         targets.len() > 1
-            && chosen_mode(&snapshot, self.executor.state, schemas) != Some(TransactionMode::Multi)
+            && chosen_mode(&snapshot, self.executor.state, schemas) != TransactionMode::Multi
             && targets.iter().all(|it| snapshot.commits_atomically(&it.1.replica_set))
             && matches!(self.executor.state.role(), Role::Primary | Role::Split)
             // Below REPEATABLE READ, MySQL ignores WITH CONSISTENT SNAPSHOT.

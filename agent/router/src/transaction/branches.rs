@@ -15,15 +15,15 @@ use crate::error::RouterError;
 use crate::state::variables::Mode;
 use crate::state::{Joined, Role, State, TransactionEnd};
 
-/// The session's transaction mode, or else that of these keyspaces. `None` if neither has set one.
+/// The session's transaction mode, or else that of these keyspaces, or else two phases.
 pub fn chosen_mode<'a>(
     snapshot: &RoutingSnapshot,
     own: &'a State,
     schemas: impl IntoIterator<Item = &'a str>,
-) -> Option<TransactionMode> {
+) -> TransactionMode {
     match own.common.variables.transaction_mode {
-        Some(Mode::Several(mode)) => return Some(mode),
-        Some(Mode::Single) => return Some(TransactionMode::Multi),
+        Some(Mode::Several(mode)) => return mode,
+        Some(Mode::Single) => return TransactionMode::Multi,
         None => {}
     }
     // Reduce each shard's schema name, `KEYSPACE$FROM_TO`, to its keyspace name.
@@ -31,22 +31,8 @@ pub fn chosen_mode<'a>(
     let keyspaces = names
         .chain([own.database_name()])
         .filter_map(|it| snapshot.keyspace(it));
-    keyspaces.filter_map(|it| it.transaction_mode).max()
-}
-
-/// What `SELECT @@transaction_mode` shows if the session has set nothing.
-#[must_use]
-pub fn mode_in_force(snapshot: &RoutingSnapshot, own: &State) -> TransactionMode {
-    let is_ready = |set| snapshot.commits_atomically(set);
-    let are_all_ready = match snapshot.keyspace(own.database_name()) {
-        Some(keyspace) => keyspace.shards.iter().all(|it| is_ready(&it.replica_set)),
-        None => snapshot.replica_sets.iter().all(|it| is_ready(&it.name)),
-    };
-    chosen_mode(snapshot, own, []).unwrap_or(if are_all_ready {
-        TransactionMode::TwoPhases
-    } else {
-        TransactionMode::Multi
-    })
+    let chosen = keyspaces.filter_map(|it| it.transaction_mode).max();
+    chosen.unwrap_or(TransactionMode::TwoPhases)
 }
 
 /// An XID as SQL with hex literals, because the server would convert quoted names to `character_set_connection`.
@@ -107,7 +93,7 @@ impl Transaction {
         let snapshot = worker.topology.load();
         let first = place.and_then(|it| it.schema.as_deref());
         let mode = chosen_mode(&snapshot, own, first.into_iter().chain([&*target.schema]));
-        let is_branch = mode != Some(TransactionMode::Multi)
+        let is_branch = mode != TransactionMode::Multi
             && snapshot.commits_atomically(decider)
             && snapshot.commits_atomically(&target.replica_set);
         self.branches = self.branches.wrapping_add(1);
@@ -117,7 +103,7 @@ impl Transaction {
                 number: self.branches,
                 decider: decider.clone(),
             }),
-            must_be_atomic: mode == Some(TransactionMode::TwoPhases),
+            must_be_atomic: mode == TransactionMode::TwoPhases,
             is_ended: false,
         };
         (is_branch || joined.must_be_atomic).then_some(joined)

@@ -43,7 +43,7 @@ fn with_stock(mut snapshot: RoutingSnapshot, replica_set: &str) -> RoutingSnapsh
         last_switch: None,
         online_ddl: false,
         is_changing_columns: false,
-        transaction_mode: None,
+        transaction_mode: Some(vt_proto::atomic_commit::TransactionMode::Multi),
         handovers: Vec::new(),
         layouts: Vec::new(),
         workflows: Vec::new(),
