@@ -115,6 +115,11 @@ impl Layout {
         self.data_dir.join("my.cnf")
     }
 
+    /// The CAs that verify the server of a migration.
+    pub fn old_server_ca(&self) -> PathBuf {
+        self.data_dir.join("old-server-ca.pem")
+    }
+
     pub fn error_log(&self) -> PathBuf {
         self.data_dir.join("mysqld.log")
     }

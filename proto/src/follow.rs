@@ -74,6 +74,8 @@ pub struct Follow {
     /// set's agents.
     pub password: Password,
     pub tls: bool,
+    /// The CAs that verify the server, as PEM. It always travels with the password that it protects. May be empty.
+    pub ca: String,
     /// The databases to replicate, each into the keyspace of the same name. Writes to other databases are skipped.
     pub databases: Vec<KeyspaceName>,
     /// The binary log position of the dump. If `None`, each tablet copies the server with CLONE.
@@ -99,6 +101,7 @@ impl Follow {
     pub fn take_password_of(&mut self, other: &Self) {
         if self.password.0.is_empty() && self.source == other.source && self.user == other.user {
             self.password.clone_from(&other.password);
+            self.ca.clone_from(&other.ca);
         }
     }
 
@@ -107,6 +110,7 @@ impl Follow {
     pub fn without_password(self) -> Self {
         Self {
             password: Password::default(),
+            ca: String::new(),
             ..self
         }
     }

@@ -3,7 +3,11 @@
 //! The password is passed at each start of the channel, so that mysqld keeps it only in memory and no clone or backup
 //! contains it.
 
-use std::time::{Duration, Instant};
+use std::{
+    io,
+    path::{Path, PathBuf},
+    time::{Duration, Instant},
+};
 
 use mysql_async::{Conn, Row, prelude::Queryable as _};
 use tokio::{
@@ -22,7 +26,10 @@ use super::{
     source::options,
     status::{StatusError, text},
 };
-use crate::mysqld::admin_conn::AdminConn;
+use crate::{
+    guard::write_durably,
+    mysqld::{Layout, admin_conn::AdminConn},
+};
 
 /// The name of the channel to a server outside the cluster. A tablet has this or the default channel, never both.
 pub(super) const CHANNEL: &str = "old_server";
@@ -49,9 +56,24 @@ fn number(row: &Row, column: &str) -> u64 {
         .unwrap_or(0)
 }
 
+/// Puts the CAs that verify the old server into a file for mysqld, if there are any.
+pub fn write_ca(layout: &Layout, follow: &Follow) -> io::Result<Option<PathBuf>> {
+    if follow.ca.is_empty() {
+        return Ok(None);
+    }
+    let path = layout.old_server_ca();
+    write_durably(&path, follow.ca.as_bytes())?;
+    Ok(Some(path))
+}
+
 /// Starts the channel to the old server, and creates it first if it does not exist.
-pub async fn follow(conn: &mut AdminConn, follow: &Follow) -> Result<(), StatusError> {
-    let is_there = conn.row("SHOW REPLICA STATUS").await?.is_some();
+pub async fn follow(
+    conn: &mut AdminConn,
+    follow: &Follow,
+    ca: Option<&Path>,
+) -> Result<(), StatusError> {
+    let status = conn.row("SHOW REPLICA STATUS").await?;
+    let is_there = status.is_some();
     if is_there {
         run(conn, "STOP REPLICA").await?
     } else {
@@ -61,6 +83,15 @@ pub async fn follow(conn: &mut AdminConn, follow: &Follow) -> Result<(), StatusE
     run(conn, &filter(follow)).await?;
     if is_there && matches!(follow.dump, Some(Position::File { .. })) {
         fetch_again(conn).await?;
+    }
+    let ca = ca.map(Path::to_string_lossy).unwrap_or_default();
+    let known = status.and_then(|it| text(&it, "Source_SSL_CA_File"));
+    if known.unwrap_or_default() != ca {
+        let (file, verifies) = (quoted(&ca), u8::from(!ca.is_empty()));
+        let change = format!(
+            "CHANGE REPLICATION SOURCE TO SOURCE_SSL_CA = '{file}', SOURCE_SSL_VERIFY_SERVER_CERT = {verifies}"
+        );
+        run(conn, &change).await?;
     }
     let start = format!(
         "START REPLICA USER = '{}' PASSWORD = '{}' FOR CHANNEL '{CHANNEL}'",
@@ -160,15 +191,17 @@ pub struct Asking {
 
 impl Asking {
     /// Returns the latest answer without waiting, and starts the next query in the background if it is due.
-    pub fn look(&mut self, follow: &Follow) -> Option<Result<OldServer, String>> {
+    pub fn look(&mut self, follow: &Follow, layout: &Layout) -> Option<Result<OldServer, String>> {
         if let Some(Ok(said)) = self.asking.try_join_next() {
             self.said = self.asked.map(|at| (at, said));
         }
         if self.asking.is_empty() && self.asked.is_none_or(|at| at.elapsed() >= ASK_PAUSE) {
             self.asked = Some(Instant::now());
+            // The channel has been started by now, so the file exists.
+            let ca = (!follow.ca.is_empty()).then(|| layout.old_server_ca());
             let follow = follow.clone();
             self.asking.spawn(async move {
-                let answer = timeout(ASK_LIMIT, ask(&follow)).await;
+                let answer = timeout(ASK_LIMIT, ask(&follow, ca.as_deref())).await;
                 let answer = answer.map_err(|_| "the old server does not answer".to_owned())?;
                 answer.map_err(|error| {
                     format!("cannot read the old server's binary log position: {error}")
@@ -180,11 +213,9 @@ impl Asking {
     }
 }
 
-async fn ask(follow: &Follow) -> anyhow::Result<OldServer> {
-    // Connect like the channel: with TLS if configured, but without verifying the certificate.
+async fn ask(follow: &Follow, ca: Option<&Path>) -> anyhow::Result<OldServer> {
     let options = options(&follow.source, (&follow.user, &follow.password.0));
-    let mut conn =
-        Conn::new(options.ssl_opts(follow.tls.then(|| super::source::tls(None)))).await?;
+    let mut conn = Conn::new(options.ssl_opts(follow.tls.then(|| super::source::tls(ca)))).await?;
     let modes = conn.query_first("SELECT @@global.read_only, @@global.super_read_only");
     let (read_only, super_read_only) = modes.await?.unwrap_or_default();
     let channels = either(&mut conn, CHANNEL_QUERIES).await?;

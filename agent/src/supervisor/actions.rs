@@ -133,8 +133,11 @@ async fn on_connection(host: &mut Host, action: &Action) -> ActionResult {
         }
         Action::SettleAccounts { open } => return settle_accounts(host, open).await,
         Action::FollowOldServer(follow) => {
+            let ca = old_server::write_ca(&host.layout, follow).map_err(said)?;
             let conn = host.pool.main().await.map_err(said)?;
-            return old_server::follow(conn, follow).await.map_err(said);
+            return old_server::follow(conn, follow, ca.as_deref())
+                .await
+                .map_err(said);
         }
         Action::StartSqlThread => return start_applier(host).await,
         Action::SettleUsers => return settle_users(host).await,
@@ -331,8 +334,8 @@ async fn clone_old_server(host: &mut Host, follow: &Follow) -> ActionResult {
     let (socket, admin) = (host.layout.socket(), host.credentials.admin.clone());
     let conn = AdminConn::connect(&socket, admin.expose()).await;
     let mut conn = conn.map_err(said)?;
-    // A server outside the cluster has no certificate of the cluster's CA.
-    trust(&mut conn, None).await.map_err(said)?;
+    let ca = old_server::write_ca(&host.layout, follow).map_err(said)?;
+    trust(&mut conn, ca.as_deref()).await.map_err(said)?;
     // CLONE fails under `super_read_only`.
     fence::open_for_agent(&mut conn).await.map_err(said)?;
     let cloned = clone_beside(conn, (&socket, admin.expose()), follow, &into).await;

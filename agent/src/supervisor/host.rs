@@ -424,7 +424,9 @@ impl Host {
             server.and_then(|it| it.channel.as_mut()?.foreign.as_mut()),
             follow,
         ) {
-            (Some(foreign), Some(follow)) => foreign.said = self.old_server.look(follow),
+            (Some(foreign), Some(follow)) => {
+                foreign.said = self.old_server.look(follow, &self.layout)
+            }
             _ => self.old_server = Asking::default(),
         }
     }

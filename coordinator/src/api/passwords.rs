@@ -48,6 +48,7 @@ mod tests {
     #[test]
     fn an_external_servers_password_is_used_only_in_the_raft_term_in_which_it_was_given() {
         let asked = Follow {
+            ca: String::new(),
             set: "main".parse().unwrap(),
             id: String::new(),
             source: Endpoint {

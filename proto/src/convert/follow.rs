@@ -18,7 +18,7 @@ impl fmt::Debug for wire::Follow {
 messages! {
     Follow {
         id with uuid, replica_set as set, source, user, password, tls, databases, dump, loaded,
-        base,
+        base, ca,
     }
     WayBack {
         replica_set as set, old_server, user, tls, databases, stream_user, opened_at, is_closed,

@@ -145,7 +145,20 @@ async fn begin(cluster: &LocalCluster, old: &Mysqld, by_dump: bool) -> anyhow::R
         .context("a wrong password is taken")?;
     ensure!(refusal.to_string().contains("Access denied"), "{refusal}");
     fs::write(&secret, format!("{PASSWORD}\r\n"))?;
+    let pem = |name: &str| file(&format!("pki/issued/agent-zone1-100/{name}.pem"));
+    let (certificate, key, ca) = (pem("certificate"), pem("key"), pem("ca"));
+    create.extend(["--source-ca", &ca]);
+    let refusal = cluster.vtctl(&create).await.err();
+    let refusal = refusal.context("a certificate of another CA is taken")?;
+    ensure!(refusal.to_string().contains("certificate"), "{refusal}");
+    let shows = format!(
+        "SET GLOBAL ssl_cert = '{certificate}', GLOBAL ssl_key = '{key}', GLOBAL ssl_ca = '{ca}'; ALTER INSTANCE RELOAD TLS"
+    );
+    old.root().await?.query_drop(shows).await?;
     cluster.vtctl(&create).await?;
+    let mut tablet = Conn::new(cluster.admin("zone1-100", "mysql")?).await?;
+    let verifies = "SELECT ssl_verify_server_certificate FROM performance_schema.replication_connection_configuration";
+    ensure!(tablet.query_first(verifies).await? == Some("YES".to_owned()));
     cluster
         .vtctl(&create)
         .await

@@ -11,6 +11,7 @@ const PASSWORD: &str = "a secret";
 
 fn asked(dump: Option<Position>) -> Follow {
     Follow {
+        ca: String::new(),
         set: set_name(0),
         id: "0000000c-0000-0000-0000-000000000000".to_owned(),
         source: endpoint(9),

@@ -42,6 +42,9 @@ pub enum Command {
         /// Also ask the old server of a way back for its lag, with the password in this file's first line
         #[arg(long, value_name = "FILE")]
         source_password_file: Option<PathBuf>,
+        /// Verify the source server's certificate and host name by the CAs in this PEM file
+        #[arg(long, value_name = "FILE", requires = "source_password_file")]
+        source_ca: Option<PathBuf>,
     },
     /// Compare the rows of every replica with the primary's, while applications keep writing
     ///
@@ -159,10 +162,11 @@ pub async fn run(command: Command, global: &Global) -> anyhow::Result<()> {
         Command::Show {
             name,
             source_password_file,
+            source_ca,
         } => {
             let mut set = fetch_set(&mut client, &name).await?;
             if let Some((way, file)) = set.way_back.as_mut().zip(source_password_file) {
-                way_back::add_lag(way, file).await?;
+                way_back::add_lag(way, file, source_ca).await?;
             }
             set.findings = super::status::beside(&mut client, Some(name)).await;
             output::print(global.output, &set, ReplicaSet::text)

@@ -19,6 +19,7 @@ impl Host {
         host.order(5, Goal::Standby);
         host.now_ms += 1_000;
         host.desired.follow = Some(Box::new(Follow {
+            ca: String::new(),
             set: "rs-1".parse().unwrap(),
             id: OTHER.to_owned(),
             source: endpoint(9),

@@ -14,7 +14,7 @@ use vt_proto::{
     wire::{ChangeWayBackRequest, EndFollowingRequest, FollowServerRequest, WayBackAction},
 };
 
-use super::old_server::OldServer;
+use super::old_server::{OldServer, SourceTls};
 use crate::{
     client::{AdminClient, Client, request_id},
     commands::{Written, keyspace::import},
@@ -66,6 +66,9 @@ pub struct Arguments {
     /// A file whose first line is the account's password [default: prompt, or read standard input]
     #[arg(long, value_name = "FILE")]
     source_password_file: Option<PathBuf>,
+    /// Verify the source server's certificate and host name by the CAs in this PEM file
+    #[arg(long, value_name = "FILE", conflicts_with = "no_source_tls")]
+    source_ca: Option<PathBuf>,
     /// Connect to the source without TLS
     #[arg(long)]
     no_source_tls: bool,
@@ -144,7 +147,8 @@ async fn checked(
         port,
         ..Login::default()
     };
-    let server = OldServer::ask(&login, !arguments.no_source_tls).await?;
+    let tls = SourceTls::new(!arguments.no_source_tls, arguments.source_ca.as_deref())?;
+    let server = OldServer::ask(&login, &tls).await?;
     let mut databases = match (
         &arguments.database[..],
         set.and_then(|it| it.follows.as_ref()),
@@ -181,7 +185,8 @@ async fn checked(
         },
         user: login.user,
         password: Password(login.password),
-        tls: !arguments.no_source_tls,
+        tls: tls.is_on,
+        ca: tls.ca,
         databases: databases.iter().map(keyspace).collect::<Result<_, _>>()?,
         dump: made.and_then(|it| server.position(&it).cloned()),
         loaded: Vec::new(),

@@ -1,7 +1,7 @@
 //! Reads the settings, grants and tables of a migration's source server, and checks that tablets can replicate from it,
 //! and it from them.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::{collections::BTreeMap, path::Path, time::Duration};
 
 use mysql_async::{Conn, DriverError, OptsBuilder, Row, SslOpts, prelude::Queryable as _};
 use vt_proto::{
@@ -71,25 +71,61 @@ fn unless_refused<T: Default>(result: mysql_async::Result<T>) -> mysql_async::Re
     }
 }
 
+/// How vtctl and the tablets protect their connections to the source server.
+pub struct SourceTls {
+    pub is_on: bool,
+    /// The CAs that verify the server, as PEM. Empty: any certificate is accepted.
+    pub ca: String,
+}
+
+impl SourceTls {
+    pub fn new(is_on: bool, ca: Option<&Path>) -> anyhow::Result<Self> {
+        let read = |path: &Path| {
+            let usage = |what: String| Failure::new(Kind::Usage, what);
+            let bytes = vt_tls::files::read(path).map_err(|it| usage(it.to_string()))?;
+            let text = String::from_utf8(bytes).ok();
+            // The text is sent to the agents, so it must not contain a key.
+            text.filter(|it| it.contains("BEGIN CERTIFICATE") && !it.contains("PRIVATE KEY"))
+                .ok_or_else(|| {
+                    usage(format!(
+                        "{} must have certificates in PEM format, and no key",
+                        path.display()
+                    ))
+                })
+        };
+        let pem = ca.map(read).transpose()?;
+        Ok(Self {
+            is_on: is_on || pem.is_some(),
+            ca: pem.unwrap_or_default(),
+        })
+    }
+
+    fn options(&self) -> Option<SslOpts> {
+        let is_unverified = self.ca.is_empty();
+        let roots = Vec::from_iter((!is_unverified).then(|| self.ca.clone().into_bytes().into()));
+        let options = SslOpts::default()
+            .with_disable_built_in_roots(!is_unverified)
+            .with_root_certs(roots)
+            .with_danger_accept_invalid_certs(is_unverified)
+            .with_danger_skip_domain_validation(is_unverified);
+        self.is_on.then_some(options)
+    }
+}
+
 impl OldServer {
-    pub async fn ask(login: &Login, tls: bool) -> Result<Self, Failure> {
+    pub async fn ask(login: &Login, tls: &SourceTls) -> Result<Self, Failure> {
         Self::ask_with_columns(login, tls, &[]).await
     }
 
     /// Also reads the types of the columns in these databases.
     pub async fn ask_with_columns(
         login: &Login,
-        tls: bool,
+        tls: &SourceTls,
         databases: &[String],
     ) -> Result<Self, Failure> {
         let address = format!("{}:{}", login.host, login.port);
         let asking = async {
-            // Connects like the tablets do: encrypted, but without verifying the certificate.
-            let unverified = SslOpts::default()
-                .with_danger_accept_invalid_certs(true)
-                .with_danger_skip_domain_validation(true);
-            let options =
-                OptsBuilder::from_opts(login.options(None)).ssl_opts(tls.then_some(unverified));
+            let options = OptsBuilder::from_opts(login.options(None)).ssl_opts(tls.options());
             let mut conn = Conn::new(options).await?;
             let mut variables: BTreeMap<String, String> =
                 conn.query(VARIABLES).await?.into_iter().collect();

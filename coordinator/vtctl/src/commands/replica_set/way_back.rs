@@ -16,7 +16,7 @@ use vt_proto::{
 
 use super::{
     follow,
-    old_server::{CHANNEL, OldServer},
+    old_server::{CHANNEL, OldServer, SourceTls},
 };
 use crate::{
     client::{AdminClient, Client, request_id},
@@ -42,6 +42,9 @@ pub struct OpenArguments {
     /// A file whose first line is the password of the migration's account [default: prompt, or read standard input]
     #[arg(long, value_name = "FILE", requires = "replicate_back")]
     source_password_file: Option<PathBuf>,
+    /// Verify the source server's certificate and host name by the CAs in this PEM file
+    #[arg(long, value_name = "FILE", requires = "replicate_back")]
+    source_ca: Option<PathBuf>,
     /// Where the source server reaches a router, best through a load balancer [default: the router of the primary]
     #[arg(long, value_name = "HOST:PORT", requires = "replicate_back")]
     router: Option<String>,
@@ -57,6 +60,9 @@ pub struct ReturnArguments {
     /// A file whose first line is the password of the migration's account [default: prompt, or read standard input]
     #[arg(long, value_name = "FILE")]
     source_password_file: Option<PathBuf>,
+    /// Verify the source server's certificate and host name by the CAs in this PEM file
+    #[arg(long, value_name = "FILE")]
+    source_ca: Option<PathBuf>,
     /// Make the keyspaces writable again, if the old server is still read-only and replicating
     #[arg(long)]
     cancel: bool,
@@ -76,15 +82,14 @@ struct WithStatements {
 /// How to log in to the old server.
 struct Access {
     login: Login,
-    tls: bool,
+    tls: SourceTls,
 }
 
+/// The files with the password and with the CAs.
+type Files = (Option<PathBuf>, Option<PathBuf>);
+
 impl Access {
-    fn new(
-        server: &str,
-        (user, tls): (String, bool),
-        file: Option<PathBuf>,
-    ) -> anyhow::Result<Self> {
+    fn new(server: &str, (user, tls): (String, bool), (file, ca): Files) -> anyhow::Result<Self> {
         let (host, port) = login::host_and_port(server)?;
         let login = Login {
             password: password::read(&password::Source::of(file), false)?,
@@ -93,15 +98,16 @@ impl Access {
             port,
             ..Login::default()
         };
+        let tls = SourceTls::new(tls, ca.as_deref())?;
         Ok(Self { login, tls })
     }
 
-    fn of(way: &WayBack, file: Option<PathBuf>) -> anyhow::Result<Self> {
+    fn of(way: &WayBack, file: Files) -> anyhow::Result<Self> {
         Self::new(&way.server, (way.record.user.clone(), way.record.tls), file)
     }
 
     async fn ask(&self) -> Result<OldServer, Failure> {
-        OldServer::ask(&self.login, self.tls).await
+        OldServer::ask(&self.login, &self.tls).await
     }
 }
 
@@ -131,8 +137,12 @@ fn print_statements(
     })
 }
 
-pub async fn add_lag(way: &mut WayBack, password_file: PathBuf) -> anyhow::Result<()> {
-    let old = Access::of(way, Some(password_file))?.ask().await?;
+pub async fn add_lag(
+    way: &mut WayBack,
+    password_file: PathBuf,
+    ca: Option<PathBuf>,
+) -> anyhow::Result<()> {
+    let old = Access::of(way, (Some(password_file), ca))?.ask().await?;
     (way.lag_ms, way.in_the_way) = (old.lag_ms(), Some(old.against_return()));
     Ok(())
 }
@@ -153,7 +163,10 @@ pub async fn open(
     }
     let (before, file) = (
         fetch_set(client, name).await?,
-        arguments.source_password_file.clone(),
+        (
+            arguments.source_password_file.clone(),
+            arguments.source_ca.clone(),
+        ),
     );
     let access = match &before.follows {
         Some(it) => Access::new(&it.server, it.login.clone(), file)?,
@@ -308,7 +321,7 @@ async fn hand_over(
         let missing = wanted.subtract(&old.executed()).count();
         if missing == 0 {
             let old =
-                OldServer::ask_with_columns(&access.login, access.tls, &way.databases).await?;
+                OldServer::ask_with_columns(&access.login, &access.tls, &way.databases).await?;
             let what = "the old server lacks these tables, or has other types or collations in them; copy them again";
             refuse_if_any(what, &old.different_tables(&closed.tables))?;
             let foreign = old.own_transactions().subtract(&wanted);
@@ -348,7 +361,13 @@ pub async fn go_back(
         .await
     };
     if !arguments.force {
-        let access = Access::of(way, arguments.source_password_file.clone())?;
+        let access = Access::of(
+            way,
+            (
+                arguments.source_password_file.clone(),
+                arguments.source_ca.clone(),
+            ),
+        )?;
         let what = if arguments.cancel {
             "the return cannot be cancelled safely"
         } else {
