@@ -56,6 +56,8 @@ pub enum Refusal {
     KeyTooLong(String),
     #[error("You can't specify target table '{0}' for update in FROM clause")]
     ReadsTarget(String),
+    #[error("Field '{0}' doesn't have a default value")]
+    NoDefault(String),
     #[error("Key '{key}' doesn't exist in table '{table}'")]
     NoSuchKey { key: String, table: String },
     #[error(
@@ -197,6 +199,7 @@ impl Refusal {
             Refusal::OutOfRange { .. } => 1264,
             Refusal::ReadsTarget(_) => 1093,
             Refusal::NoSuchKey { .. } => 1176,
+            Refusal::NoDefault(_) => 1364,
             Refusal::Unrouted(_) | Refusal::UnknownTable { .. } | Refusal::StrayRows { .. } => 1146,
             Refusal::NullKey(_) | Refusal::NullLookup { .. } => 1048,
             Refusal::TooManyRows { .. }

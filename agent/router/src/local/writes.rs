@@ -1,9 +1,11 @@
 //! The checks that the router makes before a write, however the client sends it: of a DELETE from several tables, of a
-//! write to a shard that the session has chosen by its name, and of one with settings that replicas lack.
+//! write to a shard that the session has chosen by its name, of one with settings that replicas lack, and of a CALL in a
+//! transaction on several replica sets.
 
 use std::collections::BTreeMap;
 
 use vt_interpreter::check_for_shard;
+use vt_planner::ddl::Program;
 use vt_sql::ddl::Divergence;
 use vt_sql::{Kind, Traits, classify};
 use vt_wire::error_code::{NOT_SUPPORTED_YET, sql_state};
@@ -11,11 +13,13 @@ use vt_wire::error_code::{NOT_SUPPORTED_YET, sql_state};
 use crate::analysis::prepare::{Source, source};
 use crate::analysis::statements_with_text;
 use crate::backend::Failure;
+use crate::catalog::is_sharded;
 use crate::definitions::{Inspector, QualifiedName, changed_tables, may_delete_from_several};
 use crate::error::RouterError;
 use crate::execute::Executor;
 use crate::rights::has;
 use crate::state::State;
+use crate::transaction::Transaction;
 
 fn tables_of(state: &State, database: &str, sql: &[u8]) -> Vec<QualifiedName> {
     if !may_delete_from_several(sql, &state.common.lex) {
@@ -48,6 +52,11 @@ pub fn may_need_check(state: &State, sql: &[u8]) -> bool {
     checks_each_write(state) || may_delete_from_several(sql, &state.common.lex)
 }
 
+/// A quick test that is true for every CALL which might end only a part of the transaction.
+pub fn may_end_part(transaction: &Transaction, sql: &[u8]) -> bool {
+    transaction.is_distributed() && (has(sql, b"call") || has(sql, b"execute"))
+}
+
 /// Whether the router must see each execution of this statement, to check it with the keys of that moment.
 pub fn watches_write(state: &State, sql: &[u8]) -> bool {
     checks_each_write(state) || tables_of(state, state.database_name(), sql).len() > 1
@@ -59,6 +68,7 @@ pub async fn check_writes(executor: &mut Executor<'_>, sql: &[u8]) -> Result<(),
     let state = &*executor.state;
     let are_off = !state.checks_foreign_keys();
     let (mut deletes, mut in_shard, mut written) = (Vec::new(), Vec::new(), Vec::new());
+    let mut calls = Vec::new();
     for (statement, text) in statements_with_text(sql, &state.common.lex) {
         let prepared = source(&statement, sql, &state.common.lex);
         let (database, text) = match (&statement.kind, &prepared) {
@@ -80,10 +90,16 @@ pub async fn check_writes(executor: &mut Executor<'_>, sql: &[u8]) -> Result<(),
         if checks_each_write(state) {
             written.extend(divergences(state, database, text));
         }
+        if may_end_part(executor.transaction, text) {
+            calls.push((database.to_owned(), text.to_vec()));
+        }
         // Without foreign key checks nothing cascades, on replicas either. A SET or a SET_VAR hint can switch them on.
         if !are_off || [sql, text].iter().any(|it| has(it, b"foreign_key_checks")) {
             deletes.push(tables_of(state, database, text));
         }
+    }
+    for (database, text) in calls {
+        check_call(executor, database, &text).await?;
     }
     for (keyspace, text) in in_shard {
         check_in_shard(executor, &keyspace, &text).await?;
@@ -93,6 +109,35 @@ pub async fn check_writes(executor: &mut Executor<'_>, sql: &[u8]) -> Result<(),
     }
     for tables in deletes {
         check_tables(executor, tables).await?;
+    }
+    Ok(())
+}
+
+/// Refuses a procedure of an unsharded keyspace that may commit or roll back, which only its own server would do.
+async fn check_call(executor: &Executor<'_>, database: String, sql: &[u8]) -> Result<(), Failure> {
+    let statement = classify(sql, &executor.state.common.lex);
+    if statement.kind != Kind::Call || !executor.transaction.has_open_part(executor.state) {
+        return Ok(());
+    }
+    let snapshot = executor.worker.topology.load();
+    let named = statement.schemas.iter();
+    let named = named.map(|it| String::from_utf8_lossy(&it.name_of(sql)).into_owned());
+    for name in Vec::from_iter(named.chain([database])) {
+        if snapshot.keyspace(&name).is_some_and(|it| !is_sharded(it)) {
+            let programs = Inspector::new(executor.own_account(), &name)?
+                .programs()
+                .await?;
+            if programs
+                .reach(&Program::of_statement(sql))
+                .uses
+                .may_end_transaction
+            {
+                return Err(RouterError::construct(
+                    "a procedure that may commit or roll back, in a transaction on several replica sets; end the transaction before the CALL",
+                )
+                .into());
+            }
+        }
     }
     Ok(())
 }

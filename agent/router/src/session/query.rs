@@ -29,7 +29,7 @@ use crate::local::diagnostics::show_diagnostics;
 use crate::local::keyspace_defaults;
 use crate::local::named_statements::{NamedAction, NamedStatements};
 use crate::local::vitess::answer_command;
-use crate::local::writes::{check_writes, checks_each_write, may_need_check};
+use crate::local::writes::{check_writes, checks_each_write, may_end_part, may_need_check};
 use crate::local::xa::XaStatement;
 use crate::local::{LocalReply, LocalStatement, engine, keyspaces};
 use crate::net::socket::give_back;
@@ -79,7 +79,8 @@ impl Session {
         if self.state.leave_broken(end_of(analysis.plan), is_alone)? {
             return self.reply(LocalReply::Done, sequence).await;
         }
-        if may_need_write_check(&analysis, sql, &self.state) {
+        if may_need_write_check(&analysis, sql, &self.state) || may_end_part(&self.transaction, sql)
+        {
             Box::pin(check_writes(&mut self.executor(), sql)).await?;
         }
         let is_named = is_alone && is_named_statement(&analysis.first.kind);

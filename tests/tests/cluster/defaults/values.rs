@@ -55,6 +55,12 @@ const SAME: &[&str] = &[
     "SELECT id FROM open_sales ORDER BY id",
     "SELECT id FROM shut ORDER BY id",
     "UPDATE shut SET buyer = 11",
+    "UPDATE letter SET body = 'Ok' WHERE id >= 20",
+    "SELECT COUNT(*) FROM letter JOIN labelled ON body = label",
+    "SELECT COUNT(*) FROM (SELECT label AS word FROM labelled) AS d WHERE word IN (SELECT body FROM letter)",
+    "SELECT COUNT(*) FROM (SELECT label FROM labelled UNION SELECT body FROM letter) AS d",
+    "UPDATE labelled SET id = id + 4 WHERE label = 'OK'",
+    "SELECT id FROM sale ORDER BY id",
     "SELECT s.id FROM shut s JOIN town t ON t.id = s.id + 2 ORDER BY 1 FOR UPDATE OF s, t",
     "SELECT id, COUNT(*) FROM sale GROUP BY id WITH ROLLUP UNION ALL SELECT 0, 0 ORDER BY 1",
     "LOAD DATA LOCAL INFILE 'short' INTO TABLE sale",
@@ -153,6 +159,18 @@ async fn refusals(whole: &mut Conn, split: &mut Conn) -> Result<()> {
     expect(whole, keeps, Some(1235)).await?;
     let harmless = "CREATE TRIGGER noted AFTER DELETE ON tag FOR EACH ROW SET @budget_lock = 1";
     expect(whole, harmless, None).await?;
+    expect(whole, "CREATE PROCEDURE give_up() ROLLBACK", None).await?;
+    for (sql, error) in [
+        (
+            "BEGIN; UPDATE tag SET id = id; UPDATE split.book SET pages = 0",
+            None,
+        ),
+        ("CALL give_up()", Some(1235)),
+        ("PREPARE s FROM 'CALL give_up()'; EXECUTE s", Some(1235)),
+        ("ROLLBACK; CALL give_up()", None),
+    ] {
+        expect(whole, sql, error).await?;
+    }
     for conn in [whole, &mut *split] {
         for &(sql, error) in REFUSED {
             expect(conn, sql, error).await?;

@@ -10,6 +10,7 @@ use crate::sharding::catalog::Isolation;
 use crate::sharding::context::Statement;
 use crate::sharding::plan::Route;
 use crate::sharding::refusal::Refusal;
+use crate::sharding::route::derived::TableColumn;
 use crate::sharding::sql::clauses::without_version_marks;
 use crate::sharding::table::RoutedTable;
 use crate::sharding::{route, table};
@@ -102,6 +103,17 @@ pub fn checks<'a>(statement: &Statement<'a>, all: &mut [RoutedTable<'a>]) -> Pas
                 "this router has no coordinator, so it cannot tell whether the empty table {} has been sharded; try again later",
                 String::from_utf8_lossy(&used.name)
             )));
+        }
+    }
+    // A write that finds no row sends its assignments to no server.
+    let defaults = statement.index.peculiarities().defaults.iter();
+    for call in defaults.filter(|_| matches!(statement.kind(), NodeKind::Update { .. })) {
+        let column = statement.tree.children(*call).last();
+        let column = column.and_then(|it| TableColumn::of(statement, it)?.stored(statement, all));
+        if let Some(column) =
+            column.filter(|it| it.lacks_default && !it.is_of_view && !it.has_members())
+        {
+            return Err(Refusal::NoDefault(column.name.clone()));
         }
     }
     table::check_column_spellings(statement, all)?;

@@ -18,6 +18,7 @@ use crate::sharding::lookup::{deletion, entry, insertion};
 use crate::sharding::plan::entries::Entry;
 use crate::sharding::plan::{StepKind, WriteStep};
 use crate::sharding::refusal::{Refusal, construct};
+use crate::sharding::sql::literal::adjusted;
 use crate::sharding::table::{RoutedTable, keys, only_changed};
 
 /// The steps that insert the lookup entries for new rows.
@@ -33,9 +34,18 @@ pub fn inserted(
         for (row, id) in given.rows.iter().zip(ids) {
             let values = vindex.columns.iter().map(|column| {
                 let value = given.literal(statement, row, column);
-                value.ok_or_else(|| Refusal::NoKey(column.clone()))
+                let value = value.ok_or_else(|| Refusal::NoKey(column.clone()))?;
+                // IGNORE adjusts a number that does not fit the row, but the entry is inserted without IGNORE.
+                let kind = insert
+                    .table
+                    .column(statement, column.as_bytes())
+                    .map(|it| it.kind);
+                let kind = kind.filter(|_| statement.ignores());
+                let number = kind.and_then(|it| adjusted(value, statement.options, it));
+                Ok(number.map_or_else(|| value.to_vec(), |it| it.to_string().into_bytes()))
             });
-            let values: Vec<&[u8]> = values.collect::<Result<_, _>>()?;
+            let values: Vec<Vec<u8>> = values.collect::<Result<_, Refusal>>()?;
+            let values = Vec::from_iter(values.iter().map(Vec::as_slice));
             entries.extend(entry(statement, vindex, &values, id)?);
         }
         let new = match ConsistentLookup::of(statement, insert.table, vindex) {

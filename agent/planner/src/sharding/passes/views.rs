@@ -2,6 +2,7 @@
 //! So the view's name is replaced by its query, and a write through a view goes to the base table.
 
 mod collations;
+mod partners;
 mod writes;
 
 use std::collections::BTreeSet;
@@ -59,6 +60,11 @@ pub fn run<'a>(statement: &Statement<'a>, all: &mut [RoutedTable<'a>]) -> PassRe
         } else if table.is_unlisted() {
             // Write to the base table. A view with its own vschema entry is written through each shard's view.
             check_strings(statement, table, view)?;
+            let query = collations::with_own_columns(statement, table, view)?;
+            let view = &View {
+                query,
+                ..view.clone()
+            };
             return rewritten(writes::written_through(statement, table, view)?);
         }
     }

@@ -3,7 +3,7 @@
 
 use vt_sql::{
     splice::{Splices, quoted},
-    syntax::{Function, NodeId, NodeKind, Operator, Test, Tree},
+    syntax::{Function, Literal, NodeId, NodeKind, Operator, Test, Tree},
     value::Form,
 };
 
@@ -275,9 +275,12 @@ fn check_times_among_dates(resolver: &ColumnResolver<'_, '_>) -> Result<(), Refu
             .is_some_and(|it| it.1.kind == ColumnKind::Time)
     };
     let is_date = |node| {
-        resolver
-            .stored(argument(node).unwrap_or(node))
-            .is_some_and(|it| it.1.is_date())
+        let stored = resolver.stored(argument(node).unwrap_or(node));
+        stored.is_some_and(|it| it.1.is_date())
+            || matches!(
+                tree.kind(node),
+                NodeKind::Literal(Literal::Date | Literal::Timestamp)
+            )
     };
     let nodes = tree.descendants(tree.root());
     for union in nodes.filter(|it| matches!(tree.kind(*it), NodeKind::SetOperation { .. })) {
@@ -293,7 +296,7 @@ fn check_times_among_dates(resolver: &ColumnResolver<'_, '_>) -> Result<(), Refu
 }
 
 /// The selected expressions of all branches of a UNION, each with its position in its select list.
-fn items_of_branches(tree: &Tree, union: NodeId) -> Vec<(usize, NodeId)> {
+pub fn items_of_branches(tree: &Tree, union: NodeId) -> Vec<(usize, NodeId)> {
     let (mut items, mut open) = (Vec::new(), vec![union]);
     while let Some(node) = open.pop() {
         match tree.kind(node) {

@@ -8,7 +8,9 @@ use vt_sql::{
     syntax::{Literal, NodeId, NodeKind, Operator},
 };
 
-use crate::sharding::catalog::{column::ColumnKind, details::View};
+use super::partners::Partners;
+use crate::sharding::catalog::column::{Column, ColumnKind};
+use crate::sharding::catalog::details::View;
 use crate::sharding::context::Statement;
 use crate::sharding::refusal::{Refusal, construct};
 use crate::sharding::route::derived::TableColumn;
@@ -65,7 +67,7 @@ pub fn with_own_comparisons<'v>(
 }
 
 /// The values that a node compares with each other.
-fn compared(query: &Statement<'_>, node: NodeId) -> Vec<NodeId> {
+pub(super) fn compared(query: &Statement<'_>, node: NodeId) -> Vec<NodeId> {
     use Operator::{Equal, Greater, GreaterEqual, Less, LessEqual, NotEqual, NullSafeEqual};
     let tree = query.tree;
     let parts = tree.children(node);
@@ -159,7 +161,9 @@ pub fn with_own_columns(
                     for (item, column) in tree.items(node, NodeKind::SelectList).zip(columns) {
                         let value = value_of(tree, item);
                         let is_string = |it| tree.kind(it) == NodeKind::Literal(Literal::Text);
-                        if column.collation == *collation && tree.descendants(value).any(is_string)
+                        if column.collation == *collation
+                            && tree.descendants(value).any(is_string)
+                            && may_name_collation(statement, table, column)?
                         {
                             collate(tree.span(value), collation, &mut splices);
                         }
@@ -170,6 +174,28 @@ pub fn with_own_columns(
         }
         Ok(splices.apply(query.sql).bytes)
     })
+}
+
+/// Whether a view's computed column may be given its collation by name. That would win over the collation of a table's
+/// column, where the view's string yields.
+fn may_name_collation(
+    statement: &Statement<'_>,
+    table: &RoutedTable<'_>,
+    column: &Column,
+) -> Result<bool, Refusal> {
+    let partners = Partners::of(statement, table, &column.name);
+    let collations = [
+        &column.collation[..],
+        statement.catalog.collation().unwrap_or_default(),
+    ];
+    if partners.has_column && partners.has_none && !collations.iter().all(|it| it.ends_with("_ci"))
+    {
+        return construct(format!(
+            "comparing column {} of a view, which computes it from strings, both with a column and otherwise; use the view's collation, {}",
+            column.name, column.collation
+        ));
+    }
+    Ok(!partners.has_column)
 }
 
 /// MySQL compares a string of the view with one of the query by the session's collation if that is a binary one. A

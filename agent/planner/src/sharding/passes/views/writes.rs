@@ -25,6 +25,8 @@ struct Updatable {
     table: Vec<u8>,
     /// The base table's column for each column of the view; `None` for a computed one.
     columns: Vec<Option<Vec<u8>>>,
+    /// The expression of each column of the view, with `alias` as the table's name.
+    values: Vec<Vec<u8>>,
     /// The view's WHERE condition, with `alias` as the table's name.
     condition: Option<Vec<u8>>,
 }
@@ -43,26 +45,29 @@ impl Updatable {
             && !has_subquery(tree, tree.root())
             && !combines_rows(query, block);
         let items = tree.children(tree.child(block.node, |it| it == NodeKind::SelectList)?);
+        let items = Vec::from_iter(items.map(|it| value_of(tree, it)));
         let condition = tree
             .child(block.node, |it| it == NodeKind::Where)
             .and_then(|it| tree.children(it).next());
-        let condition = condition.map(|condition| {
+        let with_alias = |value: NodeId| {
             let mut splices = Splices::default();
             for node in tree
-                .descendants(condition)
+                .descendants(value)
                 .filter(|it| tree.kind(*it) == NodeKind::Column)
             {
                 let name = query.column_name(node).unwrap_or_default();
                 splices.replace(tree.span(node), [alias, b".", &quoted(&name)].concat());
             }
-            splices.within(query.sql, tree.span(condition)).bytes
-        });
+            splices.within(query.sql, tree.span(value)).bytes
+        };
         is_plain.then(|| Updatable {
             table: path(query, table.node).of(query.sql).to_vec(),
             columns: items
-                .map(|it| Some(quoted(&query.column_name(value_of(tree, it))?)))
+                .iter()
+                .map(|it| Some(quoted(&query.column_name(*it)?)))
                 .collect(),
-            condition,
+            values: items.iter().map(|it| with_alias(*it)).collect(),
+            condition: condition.map(with_alias),
         })
     }
 }
@@ -145,10 +150,11 @@ pub fn written_through(
         let found = index.and_then(|it| base.columns.get(it)?.as_deref());
         found.ok_or_else(|| refuse("with a column that the view computes or does not have"))
     };
-    let renamed = |node: NodeId| {
+    let place = |node: NodeId| {
         let name = statement.column_name(node).unwrap_or_default();
-        column(shown.iter().position(|it| it.name.eq_ignore_case(&name)))
+        shown.iter().position(|it| it.name.eq_ignore_case(&name))
     };
+    let renamed = |node| column(place(node));
     let mut splices = Splices::default();
     if matches!(tree.kind(root), NodeKind::Insert { .. }) {
         let items = |kind| child(kind).into_iter().flat_map(|it| tree.children(it));
@@ -175,7 +181,13 @@ pub fn written_through(
         if found.owner == Owner::Table(table.id)
             || found.owner == Owner::Unknown && found.block == used.block
         {
-            let name = [&alias[..], b".", renamed(found.node)?].concat();
+            let value = place(found.node).and_then(|it| base.values.get(it));
+            let name = match (renamed(found.node), value) {
+                (Err(_), Some(value)) if may_compute(statement, found.node) => {
+                    [b"(", &value[..], b")"].concat()
+                }
+                (name, _) => [&alias[..], b".", name?].concat(),
+            };
             splices.replace(tree.span(found.node), name);
         } else if let Some(other) = TableColumn::of(statement, found.node)
             && names.table(other.table).block == used.block
@@ -190,6 +202,17 @@ pub fn written_through(
         add_condition(statement, condition, &mut splices)?;
     }
     Ok(splices.apply(statement.sql).bytes)
+}
+
+/// Whether an expression may take the place of this column: not where it is assigned, nor in DEFAULT().
+fn may_compute(statement: &Statement<'_>, column: NodeId) -> bool {
+    let tree = statement.tree;
+    let assigned = tree.items(tree.root(), NodeKind::Assignments);
+    let defaults = statement.index.peculiarities().defaults.iter();
+    let assigned = assigned.filter_map(|it| tree.children(it).next());
+    !assigned
+        .chain(defaults.filter_map(|it| tree.children(*it).last()))
+        .any(|it| it == column)
 }
 
 /// The columns of the view in ON DUPLICATE KEY UPDATE, each with what must qualify it: `base`, or the new row's alias.
