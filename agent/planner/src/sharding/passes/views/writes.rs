@@ -85,6 +85,11 @@ fn obstacle(
     let renames_row =
         alias.is_some_and(|it| tree.child(it, |it| it == NodeKind::Columns).is_some());
     let is_insert = statement.is_insert();
+    let is_replace = matches!(statement.kind(), NodeKind::Insert { replace: true, .. });
+    let has_condition = statement.reparse(&view.query, |query| {
+        let mut nodes = query.tree.descendants(query.tree.root());
+        Ok(nodes.any(|it| query.tree.kind(it) == NodeKind::Where))
+    })?;
     let assigned = child(NodeKind::Assignments)
         .into_iter()
         .flat_map(|it| tree.children(it));
@@ -101,6 +106,8 @@ fn obstacle(
         Some("with USING or a NATURAL join")
     } else if names.table(table.id).null_supplied {
         Some("on the optional side of an outer join")
+    } else if is_replace && has_condition {
+        Some("as a REPLACE, which could delete rows that the view hides")
     } else if renames_row {
         Some("with aliases for the columns of its new row")
     } else if is_insert
@@ -133,18 +140,10 @@ pub fn written_through(
             "a write through the view {name}, {why}; write to its base table"
         ))
     };
-    if let Some(why) = obstacle(statement, table, view)? {
-        return Err(refuse(why));
-    }
+    obstacle(statement, table, view)?.map_or(Ok(()), |why| Err(refuse(why)))?;
     let alias = alias(statement, table);
     let base = statement.reparse(&view.query, |query| Ok(Updatable::of(query, &alias)))?;
     let base = base.ok_or_else(|| refuse("which joins, groups or limits rows"))?;
-    if base.condition.is_some() && matches!(tree.kind(root), NodeKind::Insert { replace: true, .. })
-    {
-        return Err(refuse(
-            "as a REPLACE, which could delete rows that the view hides",
-        ));
-    }
     let shown = table.columns(statement);
     let column = |index: Option<usize>| {
         let found = index.and_then(|it| base.columns.get(it)?.as_deref());
@@ -196,8 +195,18 @@ pub fn written_through(
             splices.replace(tree.span(found.node), other.text(statement));
         }
     }
-    let aliased = [&base.table[..], b" AS ", &alias].concat();
-    splices.replace(tree.span(used.node), aliased);
+    with_base_table(statement, used.node, (&base, &alias), splices)
+}
+
+/// Puts the base table and the view's condition into an UPDATE or DELETE.
+fn with_base_table(
+    statement: &Statement<'_>,
+    view: NodeId,
+    (base, alias): (&Updatable, &[u8]),
+    mut splices: Splices,
+) -> Result<Vec<u8>, Refusal> {
+    let aliased = [&base.table[..], b" AS ", alias].concat();
+    splices.replace(statement.tree.span(view), aliased);
     if let Some(condition) = &base.condition {
         add_condition(statement, condition, &mut splices)?;
     }
