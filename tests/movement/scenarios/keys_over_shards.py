@@ -217,11 +217,11 @@ def unusual_values_and_keys_are_right_or_refused(stage: Stage) -> None:
     pair.same("UPDATE album SET id = 11 WHERE id = 1", "UPDATE album SET id = 0 WHERE id = 2", "REPLACE INTO album (id, name) VALUES (0, 'c')")
     for sql in (
         "REPLACE INTO album (id, name) VALUES (50, 'B')",
-        "DELETE IGNORE FROM album WHERE id = 0",
         "CREATE TRIGGER sets BEFORE INSERT ON photo FOR EACH ROW CALL four(NEW.id)",
     ):
         with fails("1235"):
             pair.session.run(sql)
+    pair.same("DELETE IGNORE FROM album WHERE id = 0")
     pair.same("SELECT id, album_id FROM photo", "TABLE pair", "SELECT name FROM album", "INSERT INTO word VALUES (7, 'a', 0)")
     for _ in range(4):
         equal(pair.session.insert("INSERT INTO word (text) VALUES ('a') ON DUPLICATE KEY UPDATE n = n + 1"), 7, "the id of the updated row")

@@ -155,7 +155,8 @@ def a_string_with_an_offset_is_read_in_the_zone_of_the_alter(stage: Stage) -> No
 def a_new_index_changes_no_generated_column(stage: Stage) -> None:
     name, cases = stage.keyspace(), Cases()
     session = stage.application(name)
-    for table, kind in (("t", "STORED, CHECK (at > '2020-01-01')"), ("u", "VIRTUAL, KEY (hour)")):
+    waived = "COMMENT 'vitrail_one_time_zone'"
+    for table, kind in (("t", f"STORED {waived}, CHECK (at > '2020-01-01')"), ("u", f"VIRTUAL, KEY (hour) {waived}")):
         session.run(f"CREATE TABLE {table} (id INT PRIMARY KEY, n INT, at TIMESTAMP NULL, hour INT AS (HOUR(at)) {kind})")
         session.run(f"INSERT INTO {table} (id, at) VALUES (1, '2020-01-01 01:00')")
     with cases.case("a stored column"):
