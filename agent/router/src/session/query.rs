@@ -39,6 +39,7 @@ use crate::overload::rules::is_in_force;
 use crate::overload::work::Sort;
 use crate::rights::{self, open_tables_of};
 use crate::state::{Database, Role, State};
+use crate::transaction::may_cross;
 
 impl Session {
     pub(super) async fn query(&mut self, incoming: &mut Incoming) -> Handled {
@@ -240,6 +241,7 @@ impl Session {
             && !analysis.uploads
             // Split if the router must see each statement: an atomic commit, for one, needs a separate COMMIT.
             && (self.catalog_for(analysis).is_some() || self.transaction.may_be_atomic() || analysis.sets_clock || watches_one_of(&self.worker, state, sql)
+                || may_cross(&self.worker, state, &analysis.schemas)
                 || rules_of(state).iter().any(|it| (it.statement.is_some() || it.action == Action::Timeout && it.comment.is_empty()) && is_in_force(it))
                 || statements(sql, &state.common.lex).any(|it| it.kind == Kind::Xa))
     }

@@ -20,7 +20,7 @@ const SAVEPOINTS_MAX: usize = 32;
 #[derive(Debug, Default)]
 pub(super) struct Start {
     /// The transaction began WITH CONSISTENT SNAPSHOT.
-    has_snapshot: bool,
+    pub(super) has_snapshot: bool,
     /// Participants join without a snapshot for now, because the router is about to open all snapshots together.
     opens_later: bool,
     /// Whether the client has set a savepoint.

@@ -110,7 +110,7 @@ async fn a_transaction_continues_after_use_of_another_keyspace_on_the_same_repli
 }
 
 #[tokio::test]
-async fn a_transaction_refuses_writes_to_a_keyspace_on_another_replica_set() {
+async fn a_transaction_goes_on_in_a_keyspace_on_another_replica_set() {
     let (server, other) = (server().await, server().await);
     let router = TestRouter::start(&server, |_| {});
     let two_sets = |revision, state| {
@@ -122,24 +122,38 @@ async fn a_transaction_refuses_writes_to_a_keyspace_on_another_replica_set() {
         with_stock(two, "rs1")
     };
     router.topology.publish(two_sets(2, Serving));
-    let mut session = router.connect().await;
-    for (revision, state) in [(3, Serving), (4, Moving)] {
-        run(&mut session, &["USE shop", "BEGIN"]).await;
-        run(&mut session, &["UPDATE product SET amount = 1"]).await;
-        router.topology.publish(two_sets(revision, state));
-        run(&mut session, &["USE stock"]).await;
-        for refused in [
-            "UPDATE product SET name = 'wrong'",
-            "COMMIT; UPDATE product SET name = 'wrong'",
-            "UPDATE shop.product JOIN stock.product AS other SET product.name = 'wrong'",
-        ] {
-            let refused = session.query_drop(refused).await;
-            assert_eq!(code(refused), SEVERAL_REPLICA_SETS, "{state:?}");
-        }
-        // COMMIT works even if the session's database is on another replica set.
-        run(&mut session, &["COMMIT", "USE shop"]).await;
-        assert_eq!(name(&mut session).await, "shop");
+    let (mut session, mut reader) = (router.connect().await, router.connect().await);
+    let rename = session
+        .prep("UPDATE stock.product SET name = ?")
+        .await
+        .unwrap();
+    let names = "SELECT CONCAT(name, amount) FROM stock.product";
+    for (end, expected) in [("ROLLBACK", "stock1"), ("COMMIT", "new2")] {
+        run(&mut reader, &["UPDATE stock.product SET amount = 1"]).await;
+        run(
+            &mut session,
+            &["USE shop", "BEGIN", "UPDATE product SET amount = 7"],
+        )
+        .await;
+        session.exec_drop(&rename, ("new",)).await.unwrap();
+        let steps = [
+            "USE stock",
+            "SET sql_mode = DEFAULT",
+            "UPDATE product SET amount = 2; SAVEPOINT a",
+            "UPDATE product SET amount = 3",
+            "ROLLBACK TO a",
+        ];
+        run(&mut session, &steps).await;
+        assert_eq!(name(&mut session).await, "new");
+        let both = "UPDATE shop.product JOIN stock.product AS other SET product.name = 'wrong'";
+        assert_eq!(code(session.query_drop(both).await), SEVERAL_REPLICA_SETS);
+        run(&mut session, &[end]).await;
+        let found: Option<String> = reader.query_first(names).await.unwrap();
+        assert_eq!(found.as_deref(), Some(expected));
     }
+    let snapshot = "START TRANSACTION WITH CONSISTENT SNAPSHOT";
+    run(&mut session, &["USE shop", snapshot, NAMES]).await;
+    assert_eq!(code(session.query_drop(names).await), SEVERAL_REPLICA_SETS);
 }
 
 /// Switching to a prepared statement's schema and back makes the server forget that statement's row count.

@@ -195,9 +195,7 @@ async fn transactions_need_no_database(router: &TestRouter) {
     }
     let insert = "INSERT INTO stock.product (id) VALUES (4)";
     run(&mut session, &["BEGIN", "SAVEPOINT a", insert]).await;
-    // The transaction has used a keyspace now, so it stays on that replica set.
-    let elsewhere = session.query_drop("SELECT * FROM shop.product").await;
-    assert_eq!(code(elsewhere), 9010);
+    assert_eq!(count(&mut session, "shop.product").await, 0);
     run(&mut session, &["ROLLBACK TO a", "COMMIT"]).await;
     assert_eq!(count(&mut session, "stock.product").await, 0);
     run(&mut session, &["COMMIT", "START TRANSACTION READ ONLY"]).await;
