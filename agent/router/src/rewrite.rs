@@ -19,6 +19,7 @@ use crate::analysis::prepare::{self, Source};
 use crate::analysis::{Analysis, analyse};
 use crate::backend::Worker;
 use crate::backend::diagnostics::Diagnostics;
+use crate::backend::route::find_replica_set;
 use crate::error::RouterError;
 use crate::state::{Database, Role, SYSTEM_SCHEMAS, State, Visibility};
 use crate::users::Needs;
@@ -43,10 +44,23 @@ impl Rewriter<'_> {
     }
 
     /// A cheap check whether the statement may need rewriting. False for nearly every statement.
-    pub fn may_restate(&self, traits: Traits) -> bool {
-        traits.intersects(Traits::IDENTITY | Traits::ASKS_BACK)
+    pub fn may_restate(&self, analysis: &Analysis) -> bool {
+        analysis
+            .traits
+            .intersects(Traits::IDENTITY | Traits::ASKS_BACK)
+            || self.lacks_database(analysis)
             || self.may_redirect()
             || self.state.pins.has_table_locks
+    }
+
+    /// Whether the statement runs on a replica set that does not have the session's unsharded keyspace.
+    fn lacks_database(&self, analysis: &Analysis) -> bool {
+        let (database, named) = (self.state.database(), &analysis.schemas);
+        !named.is_empty()
+            && matches!(database, Some(Database::Keyspace { .. }))
+            && find_replica_set(&self.worker.topology.load(), database, named)
+                .is_ok_and(|it| it.1.is_none())
+            && self.worker.catalog_for(self.state, named, false).is_none()
     }
 
     fn may_redirect(&self) -> bool {
@@ -79,7 +93,9 @@ impl Rewriter<'_> {
         let diagnostics = self
             .diagnostics
             .filter(|_| counts && analysis.traits.intersects(Traits::ASKS_BACK));
-        if diagnostics.is_none() && !analysis.traits.intersects(Traits::IDENTITY) {
+        let lacks_database = self.lacks_database(analysis);
+        if diagnostics.is_none() && !analysis.traits.intersects(Traits::IDENTITY) && !lacks_database
+        {
             return Ok(None);
         }
         // Leave CONNECTION_ID() and USER() to the server in queries on system tables, which list its own values.
@@ -99,6 +115,8 @@ impl Rewriter<'_> {
             Fact::ConnectionId => Some(format!("CAST({} AS UNSIGNED)", self.state.process.id)),
             Fact::User => user(&state.process.peer.ip().to_string()),
             Fact::CurrentUser => user("%"),
+            Fact::Database => lacks_database
+                .then(|| vt_sql::value::string("utf8mb4", state.database_name().as_bytes())),
             fact => Some(format!("CAST({} AS SIGNED)", diagnostics?.count(fact)?)),
         });
         if let Some(text) = &text {

@@ -18,6 +18,7 @@ pub enum Fact {
     /// USER(): the user name with the host that the client connected from.
     User,
     CurrentUser,
+    Database,
     RowCount,
     FoundRows,
     WarningCount,
@@ -90,6 +91,7 @@ fn asked(item: Item, mut behind: Cursor<'_>) -> Option<(Fact, Span)> {
         Keyword::CurrentUser => Fact::CurrentUser,
         Keyword::RowCount => Fact::RowCount,
         Keyword::FoundRows => Fact::FoundRows,
+        Keyword::Database | Keyword::Schema => Fact::Database,
         _ if item.kind == TokenKind::SystemVariable => {
             let name = behind.text(item).rsplit(|it| b".@".contains(it)).next()?;
             return match &name.to_ascii_lowercase()[..] {

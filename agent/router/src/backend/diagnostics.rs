@@ -56,7 +56,7 @@ impl Diagnostics {
             Fact::FoundRows => self.found_rows.map(i128::from),
             Fact::WarningCount => Some(self.warnings.into()),
             Fact::ErrorCount => Some(self.is_error.into()),
-            Fact::ConnectionId | Fact::User | Fact::CurrentUser => None,
+            Fact::ConnectionId | Fact::User | Fact::CurrentUser | Fact::Database => None,
         }
     }
 }

@@ -35,7 +35,7 @@ pub async fn fetch_counts(executor: &mut Executor<'_>, analysis: &Analysis) -> R
         && executor.context.diagnostics.is_none()
         && analysis.first.kind.computes_now()
         && analysis.first.rest.is_none()
-        && executor.catalog_for(analysis).is_some();
+        && (executor.transaction.is_distributed() || executor.catalog_for(analysis).is_some());
     if is_needed {
         let (target, sql) = (executor.transaction.last_target(), QUESTION.into());
         let result = executor.result_of(&ServerStatement { target, sql }).await?;

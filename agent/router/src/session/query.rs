@@ -116,8 +116,7 @@ impl Session {
         if analysis.traits.intersects(Traits::COUNTS) {
             Box::pin(fetch_counts(&mut self.executor(), &analysis)).await?;
         }
-        if (has_limits(&self.state, analysis.traits)
-            || self.rewriter().may_restate(analysis.traits))
+        if (has_limits(&self.state, analysis.traits) || self.rewriter().may_restate(&analysis))
             && let Err(error) = self.adjust(incoming, &mut analysis)
         {
             let (mut executor, sql) = (self.executor(), incoming.text());
@@ -372,6 +371,7 @@ impl Session {
             incoming.replace_text(&keep_reports(incoming.text(), &self.state.common.lex)?);
         }
         let target = self.switches.target_before_switch(&analysis).or(target);
+        let target = target.or_else(|| self.transaction.target_of_question(&analysis));
         let (length, uploads) = (incoming.text().len(), analysis.uploads);
         let xa = XaStatement::of(&analysis.first, incoming.text(), &self.state.common.lex);
         let mut request = Request::new(std::mem::take(&mut incoming.wire), Answer::Results);

@@ -7,9 +7,11 @@ use vt_planner::sharding::NEUTRAL_SCHEMA;
 use vt_sql::Traits;
 
 use super::Transaction;
+use crate::analysis::Analysis;
 use crate::backend::route::{find_replica_set, find_set, needs_keyspace};
 use crate::backend::{Request, Target, Worker};
 use crate::state::{State, Visibility};
+use crate::users::Needs;
 
 /// Whether the statements of one query may have to run on several replica sets.
 pub fn may_cross(worker: &Worker, state: &State, named: &[String]) -> bool {
@@ -23,6 +25,15 @@ pub fn may_cross(worker: &Worker, state: &State, named: &[String]) -> bool {
 }
 
 impl Transaction {
+    /// The target for SHOW WARNINGS, or another question without tables, if a further participant ran the last statement.
+    pub fn target_of_question(&self, analysis: &Analysis) -> Option<Target> {
+        let only_asks =
+            analysis.traits.intersects(Traits::ASKS_BACK) && analysis.needs == Needs::NONE;
+        self.last
+            .filter(|_| only_asks)
+            .and_then(|_| self.last_target())
+    }
+
     /// The target for a request whose keyspace is not on the replica set where the transaction has begun. `None` also if
     /// it needs what only the session's own connection has.
     pub(super) fn target_elsewhere(

@@ -136,6 +136,17 @@ async fn a_transaction_goes_on_in_a_keyspace_on_another_replica_set() {
         )
         .await;
         session.exec_drop(&rename, ("new",)).await.unwrap();
+        assert_eq!(
+            session.query_first("SELECT ROW_COUNT()").await.unwrap(),
+            Some(1)
+        );
+        let counted = "UPDATE stock.product SET amount = 5; SELECT ROW_COUNT(), name FROM product";
+        let mut results = session.query_iter(counted).await.unwrap();
+        results.collect::<mysql_async::Row>().await.unwrap();
+        let found: Vec<(i64, String)> = results.collect_and_drop().await.unwrap();
+        assert_eq!(found, [(1, "shop".to_owned())]);
+        let own = session.query_first("SELECT DATABASE() FROM stock.product");
+        assert_eq!(own.await.unwrap(), Some("shop".to_owned()));
         let steps = [
             "USE stock",
             "SET sql_mode = DEFAULT",
