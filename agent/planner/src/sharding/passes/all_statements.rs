@@ -110,8 +110,8 @@ pub fn checks<'a>(statement: &Statement<'a>, all: &mut [RoutedTable<'a>]) -> Pas
     for call in defaults.filter(|_| matches!(statement.kind(), NodeKind::Update { .. })) {
         let column = statement.tree.children(*call).last();
         let column = column.and_then(|it| TableColumn::of(statement, it)?.stored(statement, all));
-        if let Some(column) =
-            column.filter(|it| it.lacks_default && !it.is_of_view && !it.has_members())
+        if let Some(column) = column
+            .filter(|it| it.lacks_default && !it.is_of_view && !it.definition.starts_with("enum"))
         {
             return Err(Refusal::NoDefault(column.name.clone()));
         }

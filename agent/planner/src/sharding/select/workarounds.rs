@@ -9,10 +9,11 @@ use vt_sql::{
 
 use super::automatic_keys::avoid_automatic_keys;
 use super::columns::ColumnResolver;
-use super::listing::combines_rows;
+use super::listing::{combines_rows, outermost_block};
 use crate::sharding::catalog::column::ColumnKind;
 use crate::sharding::context::Statement;
 use crate::sharding::refusal::{Refusal, construct};
+use crate::sharding::route::derived::TableColumn;
 use crate::sharding::route::whole_groups::{key_of, own_order};
 use crate::sharding::sql::clauses::only_block;
 use crate::sharding::sql::select_item::value_of;
@@ -29,6 +30,7 @@ pub fn put_workarounds(
     put_decimals(statement, all, splices);
     put_zero_dates(statement, all, splices);
     sort_after_lateral_joins(statement, splices);
+    keep_names_of_repeats(statement, all, splices);
     check_times_among_dates(&ColumnResolver { statement, all })?;
     check_rollups(statement)
 }
@@ -135,6 +137,39 @@ fn filters_union(statement: &Statement<'_>, subquery: NodeId) -> bool {
         tree.kind(it) == NodeKind::Subquery
             || names.column(it).is_some_and(|it| names.is_correlated(it))
     })
+}
+
+/// If a derived table's date constant is selected twice, MySQL may give both columns the second name.
+fn keep_names_of_repeats(
+    statement: &Statement<'_>,
+    all: &[RoutedTable<'_>],
+    splices: &mut Splices,
+) {
+    let tree = statement.tree;
+    let is_date = |it| {
+        matches!(
+            tree.kind(it),
+            NodeKind::Literal(Literal::Date | Literal::Time | Literal::Timestamp)
+        )
+    };
+    let Some(block) =
+        outermost_block(statement).filter(|_| tree.descendants(tree.root()).any(is_date))
+    else {
+        return;
+    };
+    let mut seen = Vec::new();
+    for item in tree.items(block.node, NodeKind::SelectList) {
+        let value = value_of(tree, item);
+        let column = TableColumn::of(statement, value);
+        let Some(column) = column.filter(|it| it.stored(statement, all).is_none()) else {
+            continue;
+        };
+        if seen.contains(&column) && tree.kind(item) == NodeKind::Aliased {
+            splices.insert(tree.span(value).start, "COALESCE(");
+            splices.insert(tree.span(value).end, ")");
+        }
+        seen.push(column);
+    }
 }
 
 /// Casts BIGINT UNSIGNED in `> ALL (..)`: if it is nullable, as in a union, MySQL reads values from 2^63 as negative.
