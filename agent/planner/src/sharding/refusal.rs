@@ -85,7 +85,7 @@ pub enum Refusal {
         "Other statements leave too little of the router's memory limit of {limit_mib} MiB (memory_max_mb in [router]) to plan this one; retry later, or send less at a time"
     )]
     NoMemory { limit_mib: usize },
-    /// Another session inserted a conflicting row after the planner's check. The caller undoes and replans the upsert.
+    /// Another session inserted a conflicting row after the planner's check. The caller undoes and replans the statement.
     #[error(
         "Another session has inserted a row with the same key at the same time; run the statement again"
     )]

@@ -4,7 +4,7 @@
 use super::effects;
 use super::pass::{PassOutcome::Unchanged, PassResult, planned};
 use crate::sharding::context::Statement;
-use crate::sharding::dml::by_key::Change;
+use crate::sharding::dml::by_key::rows_of_each;
 use crate::sharding::plan::key_steps::SkippableRow;
 use crate::sharding::plan::{Route, StepKind, WriteStep};
 use crate::sharding::table::{RoutedTable, changed};
@@ -23,9 +23,7 @@ pub fn run(statement: &Statement<'_>, all: &[RoutedTable<'_>]) -> PassResult {
         return Ok(Unchanged);
     }
     let mut steps = Vec::new();
-    for used in changed(statement, all) {
-        let mut change = Change::of(statement, all, used, &|_| false)?;
-        let rows = change.rows(&[])?;
+    for (mut change, rows) in rows_of_each(statement, all)? {
         let mut texts = |ignores| {
             change.ignores = ignores;
             statement.allowance.collect(change.each_by_key(&rows))

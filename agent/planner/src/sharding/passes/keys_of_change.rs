@@ -6,7 +6,7 @@ use vt_sql::{IgnoreCase, value::is_null};
 use super::lookup_writes;
 use super::pass::{PassOutcome::Unchanged, PassResult, nested_writes, planned};
 use crate::sharding::context::Statement;
-use crate::sharding::dml::by_key::{Change, MatchedRow};
+use crate::sharding::dml::by_key::{Change, MatchedRow, rows_of_each};
 use crate::sharding::keys::children::{self, LostValues};
 use crate::sharding::keys::duties::{Duties, Event, take_over};
 use crate::sharding::keys::new_rows::{NewRow, NewRows, Stored, exact};
@@ -85,9 +85,8 @@ fn several_tables(statement: &Statement<'_>, all: &[RoutedTable<'_>]) -> PassRes
         return Ok(Unchanged);
     }
     let mut texts = Vec::new();
-    for used in changed(statement, all) {
-        let change = Change::of(statement, all, used, &|_| false)?;
-        texts.extend(change.by_key(&change.rows(&[])?)?);
+    for (change, rows) in rows_of_each(statement, all)? {
+        texts.extend(change.by_key(&rows)?);
     }
     later(statement, texts)
 }

@@ -10,10 +10,12 @@ use super::pass::{PassOutcome::Unchanged, PassResult};
 use crate::sharding::catalog::Isolation;
 use crate::sharding::context::Statement;
 use crate::sharding::dml::by_key::Change;
+use crate::sharding::dml::copies;
 use crate::sharding::dml::in_place::InPlace;
+use crate::sharding::plan::Answer;
 use crate::sharding::refusal::Refusal;
 use crate::sharding::sql::clauses::has_subquery;
-use crate::sharding::table::{RoutedTable, keys, only_changed};
+use crate::sharding::table::{RoutedTable, identity, keys, only_changed};
 
 pub fn run(statement: &Statement<'_>, all: &[RoutedTable<'_>]) -> PassResult {
     let (Some(table), tree) = (only_changed(statement, all), statement.tree) else {
@@ -34,7 +36,13 @@ pub fn run(statement: &Statement<'_>, all: &[RoutedTable<'_>]) -> PassResult {
             .is_none_or(|it| it.reads_other_shards() || it.mixes_snapshots(statement))
     {
         let query = Change::of(statement, all, table, &|_| false)?.keys_query()?;
-        statement.questions.attempt(query)?;
+        let answer = statement.questions.attempt(query)?;
+        // A reader may hold the row in another copy than the first.
+        if let (Answer::Rows(rows), true) = (answer, table.is_copied) {
+            let columns = identity::columns(statement, table)?;
+            let rows = Vec::from_iter(rows.iter().map(Vec::as_slice));
+            copies::lock_rows(statement, table, (&columns, &rows), b" FOR UPDATE")?;
+        }
     }
     Ok(Unchanged)
 }

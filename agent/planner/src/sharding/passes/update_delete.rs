@@ -12,7 +12,7 @@ use vt_sql::{
 use super::lookup_writes;
 use super::pass::{PassOutcome::Unchanged, PassResult, nested_writes, planned, rewritten};
 use crate::sharding::context::Statement;
-use crate::sharding::dml::by_key::{Change, assigned, is_joined};
+use crate::sharding::dml::by_key::{assigned, is_joined, rows_of_each};
 use crate::sharding::dml::column_values::keeps_value;
 use crate::sharding::dml::in_place::InPlace;
 use crate::sharding::refusal::Refusal;
@@ -58,12 +58,7 @@ pub fn with_unions(statement: &Statement<'_>, all: &[RoutedTable<'_>]) -> PassRe
 
 /// The last pass for UPDATE and DELETE: finds the rows of all tables, and then changes them by key.
 pub fn by_key(statement: &Statement<'_>, all: &[RoutedTable<'_>]) -> PassResult {
-    let mut found = Vec::new();
-    for used in changed(statement, all) {
-        let change = Change::of(statement, all, used, &|_| false)?;
-        let rows = change.rows(&[])?;
-        found.push((change, rows));
-    }
+    let found = rows_of_each(statement, all)?;
     let texts = found.iter().map(|(change, rows)| change.by_key(rows));
     let texts = texts.collect::<Result<Vec<_>, _>>()?.into_iter().flatten();
     nested_writes(statement, Vec::new(), texts, Vec::new())
