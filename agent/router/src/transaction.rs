@@ -31,7 +31,7 @@ use vt_wire::scanner::Summary;
 pub use self::branches::chosen_mode;
 use self::characteristics::Characteristics;
 pub use self::commit::Committer;
-pub use self::crossing::may_cross;
+pub use self::crossing::{may_cross, target_of_question};
 use self::moves::Moves;
 pub use self::named_locks::concerns_lock;
 use self::participants::Participant;
@@ -89,7 +89,7 @@ impl Transaction {
         }
         let is_at_lock_holder = self.place_lock(worker, own, request)?;
         if request.target.is_none() && own.is_in_transaction() && !self.is_unused(own) {
-            request.target = self.target_elsewhere(worker, own, request);
+            request.target = crossing::target_elsewhere(self, worker, own, request);
         }
         // An orphaned lookup row changes no result, so writes to lookup tables do not count as a second writer.
         let is_single = own.common.variables.transaction_mode == Some(Mode::Single)

@@ -10,6 +10,7 @@ pub mod insert;
 pub mod insert_batches;
 pub mod insert_rows;
 pub mod insert_source;
+pub mod joined_rows;
 pub mod keyspace_ids;
 pub mod skipped_row;
 pub mod stored_value;

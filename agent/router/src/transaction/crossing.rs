@@ -24,48 +24,46 @@ pub fn may_cross(worker: &Worker, state: &State, named: &[String]) -> bool {
     held.is_some_and(|it| it.place.replica_set != *set) || set_of(&[]).is_ok_and(|it| it != set)
 }
 
-impl Transaction {
-    /// The target for SHOW WARNINGS, or another question without tables, if a further participant ran the last statement.
-    pub fn target_of_question(&self, analysis: &Analysis) -> Option<Target> {
-        let only_asks =
-            analysis.traits.intersects(Traits::ASKS_BACK) && analysis.needs == Needs::NONE;
-        self.last
-            .filter(|_| only_asks)
-            .and_then(|_| self.last_target())
-    }
+/// The target for SHOW WARNINGS, or another question without tables, if a further participant ran the last statement.
+pub fn target_of_question(transaction: &Transaction, analysis: &Analysis) -> Option<Target> {
+    let only_asks = analysis.traits.intersects(Traits::ASKS_BACK) && analysis.needs == Needs::NONE;
+    transaction
+        .last
+        .filter(|_| only_asks)
+        .and_then(|_| transaction.last_target())
+}
 
-    /// The target for a request whose keyspace is not on the replica set where the transaction has begun. `None` also if
-    /// it needs what only the session's own connection has.
-    pub(super) fn target_elsewhere(
-        &self,
-        worker: &Worker,
-        own: &State,
-        request: &Request,
-    ) -> Option<Target> {
-        let lease = own.lease.as_ref()?;
-        let snapshot = worker.topology.load();
-        let (set, schema) = find_set(&snapshot, own, request).ok()?;
-        let portable = Traits::LOCKING_READ
-            | Traits::PLACEHOLDER
-            | Traits::DIRECTIVES
-            | Traits::SLEEPS
-            | Traits::LAST_INSERT_ID
-            | Traits::IDENTITY;
-        if set.name == lease.place.replica_set
-            || !needs_keyspace(&snapshot, own, request)
-            || !request.traits.without(portable).is_empty()
-            || request.ends_transaction.is_some()
-            || request.uploads
-        {
-            return None;
-        }
-        if request.savepoint.is_some() || request.visibility == Visibility::Nothing {
-            return own.lease_target().filter(|_| request.schemas.is_empty());
-        }
-        // A snapshot that began later there would make a dump of both keyspaces inconsistent.
-        (!self.start.has_snapshot).then(|| Target {
-            replica_set: Rc::new(set.name.clone()),
-            schema: schema.unwrap_or(NEUTRAL_SCHEMA).into(),
-        })
+/// The target for a request whose keyspace is not on the replica set where the transaction has begun. `None` also if
+/// it needs what only the session's own connection has.
+pub(super) fn target_elsewhere(
+    transaction: &Transaction,
+    worker: &Worker,
+    own: &State,
+    request: &Request,
+) -> Option<Target> {
+    let lease = own.lease.as_ref()?;
+    let snapshot = worker.topology.load();
+    let (set, schema) = find_set(&snapshot, own, request).ok()?;
+    let portable = Traits::LOCKING_READ
+        | Traits::PLACEHOLDER
+        | Traits::DIRECTIVES
+        | Traits::SLEEPS
+        | Traits::LAST_INSERT_ID
+        | Traits::IDENTITY;
+    if set.name == lease.place.replica_set
+        || !needs_keyspace(&snapshot, own, request)
+        || !request.traits.without(portable).is_empty()
+        || request.ends_transaction.is_some()
+        || request.uploads
+    {
+        return None;
     }
+    if request.savepoint.is_some() || request.visibility == Visibility::Nothing {
+        return own.lease_target().filter(|_| request.schemas.is_empty());
+    }
+    // A snapshot that began later there would make a dump of both keyspaces inconsistent.
+    (!transaction.start.has_snapshot).then(|| Target {
+        replica_set: Rc::new(set.name.clone()),
+        schema: schema.unwrap_or(NEUTRAL_SCHEMA).into(),
+    })
 }

@@ -13,7 +13,6 @@ use vt_vschema::vindex::{Destination, KeyspaceId};
 
 use super::column_values::reported_id;
 use super::enum_errors;
-use crate::sharding::catalog::Isolation;
 use crate::sharding::context::Statement;
 use crate::sharding::limits::KEYS_PER_STATEMENT;
 use crate::sharding::plan::query::source::QueryBuilder;
@@ -68,32 +67,6 @@ pub fn assigned(statement: &Statement<'_>, used: &RoutedTable<'_>) -> Vec<(Vec<u
 pub fn is_joined(statement: &Statement<'_>, used: &RoutedTable<'_>) -> bool {
     let names = statement.names;
     names.block(names.table(used.id).block).tables.len() > 1
-}
-
-/// Finds the rows of each changed table, by one query for each. Without gap locks, a later query may see a new row that an
-/// earlier one has missed, so the earlier ones are asked again, and the statement is repeated if they have changed.
-pub fn rows_of_each<'s, 'a>(
-    statement: &'s Statement<'a>,
-    all: &'s [RoutedTable<'a>],
-) -> Result<Vec<(Change<'s, 'a>, Vec<MatchedRow<'a>>)>, Refusal> {
-    let mut found = Vec::new();
-    for used in table::changed(statement, all) {
-        let change = Change::of(statement, all, used, &|_| false)?;
-        let rows = change.rows(&[])?;
-        found.push((change, rows));
-    }
-    let locks_gaps = statement.catalog.isolation() > Isolation::ReadCommitted;
-    for (change, rows) in found.iter().rev().skip(1).filter(|_| !locks_gaps) {
-        let mut query = change.rows_query(&[])?;
-        // Other text, or it would get the first answer.
-        query.sql.push(b' ');
-        let again = change.matched(statement.questions.rows(query)?, 0)?;
-        let known = BTreeSet::from_iter(rows.iter().map(|it| it.identity));
-        if again.iter().any(|it| !known.contains(it.identity)) {
-            return Err(Refusal::Overtaken);
-        }
-    }
-    Ok(found)
 }
 
 /// The second argument of `COALESCE('text', column)`, which only gives the result its type. Upserts are rewritten so.

@@ -4,7 +4,7 @@
 use super::effects;
 use super::pass::{PassOutcome::Unchanged, PassResult, planned};
 use crate::sharding::context::Statement;
-use crate::sharding::dml::by_key::rows_of_each;
+use crate::sharding::dml::joined_rows::rows_of_each;
 use crate::sharding::plan::key_steps::SkippableRow;
 use crate::sharding::plan::{Route, StepKind, WriteStep};
 use crate::sharding::table::{RoutedTable, changed};

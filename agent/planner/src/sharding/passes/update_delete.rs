@@ -12,9 +12,10 @@ use vt_sql::{
 use super::lookup_writes;
 use super::pass::{PassOutcome::Unchanged, PassResult, nested_writes, planned, rewritten};
 use crate::sharding::context::Statement;
-use crate::sharding::dml::by_key::{assigned, is_joined, rows_of_each};
+use crate::sharding::dml::by_key::{assigned, is_joined};
 use crate::sharding::dml::column_values::keeps_value;
 use crate::sharding::dml::in_place::InPlace;
+use crate::sharding::dml::joined_rows::rows_of_each;
 use crate::sharding::refusal::Refusal;
 use crate::sharding::select::hidden_members;
 use crate::sharding::sql::literal::Key;
