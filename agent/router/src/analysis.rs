@@ -129,6 +129,12 @@ impl Analysis {
         is_local(self.plan)
     }
 
+    /// Whether it asks about the previous statement, as SHOW WARNINGS does, and uses no table.
+    #[must_use]
+    pub fn only_asks_back(&self) -> bool {
+        self.traits.intersects(Traits::ASKS_BACK) && self.needs == Needs::NONE
+    }
+
     /// Whether the text must be rewritten so that the server reports the variables it sets. `chooses`: the client has
     /// set its own list of tracked variables, and is pinned to its connection for that.
     #[must_use]

@@ -161,7 +161,7 @@ pub enum RouterError {
     )]
     XaOnReplica,
     #[error(
-        "vitrail: the statement names keyspaces of several replica sets ({first} and {second}); send one statement to each"
+        "vitrail: the statement needs several replica sets ({first} and {second}); send one statement to each, and if the session has a transaction, user variables or locks on one, use another session for the other"
     )]
     SeveralReplicaSets { first: String, second: String },
     #[error(

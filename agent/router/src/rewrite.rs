@@ -7,6 +7,10 @@ mod moving_tables;
 pub mod parameters;
 
 use vt_planner::metadata::{Fact, with_facts};
+use vt_sql::syntax::{
+    names::{self, Names},
+    parse,
+};
 use vt_sql::{
     Kind, Traits,
     ddl::{decode, defined_table},
@@ -63,6 +67,29 @@ impl Rewriter<'_> {
             && self.worker.catalog_for(self.state, named, false).is_none()
     }
 
+    /// Refuses a statement for another replica set that also has a table of the session's keyspace. That server would look
+    /// for it in `information_schema`, which has tables such as `events`.
+    pub fn check_one_replica_set(
+        &self,
+        sql: &[u8],
+        analysis: &Analysis,
+    ) -> Result<(), RouterError> {
+        let has_own_table = || {
+            let tree = parse(sql, &self.state.common.lex, self.state.modes());
+            let mut tables = tree
+                .into_iter()
+                .flat_map(|it| Names::of(&it, sql, &()).tables);
+            tables.any(|it| matches!(it.source, names::Source::Stored { schema: None, .. }))
+        };
+        if self.lacks_database(analysis) && has_own_table() {
+            return Err(RouterError::SeveralReplicaSets {
+                first: self.state.database_name().to_owned(),
+                second: analysis.schemas.join(", "),
+            });
+        }
+        Ok(())
+    }
+
     fn may_redirect(&self) -> bool {
         self.worker.topology.has_rules() || self.state.common.database.is_none()
     }
@@ -79,7 +106,9 @@ impl Rewriter<'_> {
         let counts = analysis.first.rest.is_none();
         let filled = self.fill_facts(sql, analysis, counts)?;
         let routed = self.redirect(filled.as_deref().unwrap_or(sql), analysis)?;
-        Ok(routed.or(filled))
+        let text = routed.or(filled);
+        self.check_one_replica_set(text.as_deref().unwrap_or(sql), analysis)?;
+        Ok(text)
     }
 
     /// Fills in values that only the router knows, such as the user. With `counts`, also the last statement's counts.

@@ -31,7 +31,7 @@ use vt_wire::scanner::Summary;
 pub use self::branches::chosen_mode;
 use self::characteristics::Characteristics;
 pub use self::commit::Committer;
-pub use self::crossing::{may_cross, target_of_question};
+pub use self::crossing::{may_cross, target_of_diagnostics};
 use self::moves::Moves;
 pub use self::named_locks::concerns_lock;
 use self::participants::Participant;

@@ -19,7 +19,7 @@ const TABLES: &str = "CREATE TABLE team (id INT PRIMARY KEY, n INT); \
     CREATE TABLE board (id INT PRIMARY KEY, team INT, n INT, FOREIGN KEY (team) REFERENCES team (id)); \
     CREATE TABLE card (id INT PRIMARY KEY, board INT, FOREIGN KEY (board) REFERENCES board (id) ON DELETE CASCADE); \
     CREATE TABLE guest (id INT PRIMARY KEY, team INT, FOREIGN KEY (team) REFERENCES team (id) ON DELETE SET NULL); \
-    CREATE TABLE land (id INT PRIMARY KEY); \
+    CREATE TABLE land (id INT PRIMARY KEY, n INT); \
     CREATE TABLE badge (id INT PRIMARY KEY, code INT UNIQUE, land INT, n INT, FOREIGN KEY (land) REFERENCES land (id)); \
     CREATE TABLE purse (id INT PRIMARY KEY, n INT); \
     CREATE TABLE job (id INT, n TINYINT, line INT, PRIMARY KEY (id, line)); \
@@ -30,7 +30,7 @@ const TRANSFER: &str = "UPDATE purse SET n = n + IF(id = 1, -10, 10) WHERE id IN
 const SUM: &str = "SELECT SUM(n) FROM team";
 
 /// The statement that waits for team 3, what is committed meanwhile, and a query with its answer afterwards.
-const RACES: [(&str, &str, &str, i64); 4] = [
+const RACES: [(&str, &str, &str, i64); 5] = [
     (
         "UPDATE team SET n = (SELECT n FROM purse WHERE purse.id = team.id) WHERE id IN (1, 3)",
         TRANSFER,
@@ -53,6 +53,12 @@ const RACES: [(&str, &str, &str, i64); 4] = [
         "INSERT IGNORE INTO board VALUES (11, 3, 0) ON DUPLICATE KEY UPDATE team = 77",
         "INSERT INTO board VALUES (11, 1, 0)",
         "SELECT team FROM board WHERE id = 11",
+        1,
+    ),
+    (
+        "UPDATE board STRAIGHT_JOIN team ON team.id = board.team SET board.team = 1, team.n = -1",
+        "INSERT INTO team VALUES (7, 0); INSERT INTO board VALUES (2, 7, 0)",
+        "SELECT (SELECT n = -1 FROM team WHERE id = 7) = (SELECT team = 1 FROM board WHERE id = 2)",
         1,
     ),
 ];
@@ -122,6 +128,7 @@ pub async fn end_as_on_one_server(cluster: &LocalCluster) -> Result<()> {
     let scene = async || Scene::open(cluster).await;
     run(&mut scene().await?.other, TABLES).await?;
     scene().await?.is_overtaken().await?;
+    scene().await?.waits_for_the_reader_of_a_copy().await?;
     scene().await?.waits_for_a_new_child().await?;
     scene().await?.keeps_a_parent_that_gets_a_child().await?;
     scene().await?.upserts_a_row_that_comes_back().await?;
@@ -188,6 +195,22 @@ impl Scene {
             checked.context(statement)?;
         }
         Ok(())
+    }
+
+    async fn waits_for_the_reader_of_a_copy(&mut self) -> Result<()> {
+        let rows = "INSERT INTO land VALUES (50, 0); INSERT INTO job VALUES (1, 1, 0)";
+        run(&mut self.other, rows).await?;
+        let hold = "BEGIN; SELECT 1 FROM `raced$c0_`.land WHERE id = 50 FOR SHARE";
+        run(&mut self.servers[1], hold).await?;
+        let changing = async {
+            let seen = self.watchers.see_wait_for("land").await;
+            run(&mut self.other, "UPDATE job SET n = 2").await?;
+            run(&mut self.servers[1], "COMMIT").await.and(seen)
+        };
+        let update = "UPDATE land SET n = (SELECT MAX(n) FROM job) WHERE id = 50";
+        tokio::try_join!(run(&mut self.waiter, update), changing)?;
+        expect(&mut self.other, "SELECT n FROM land", 2).await?;
+        run(&mut self.other, "DELETE FROM job").await
     }
 
     /// The child's transaction has let go of the parent, as between the two phases of a commit. All rows of its shard

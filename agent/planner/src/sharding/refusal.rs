@@ -87,7 +87,7 @@ pub enum Refusal {
     NoMemory { limit_mib: usize },
     /// Another session inserted a conflicting row after the planner's check. The caller undoes and replans the statement.
     #[error(
-        "Another session has inserted a row with the same key at the same time; run the statement again"
+        "Another session has inserted a row that concerns this statement while it ran; run the statement again"
     )]
     Overtaken,
     #[error(

@@ -39,7 +39,7 @@ use crate::overload::rules::is_in_force;
 use crate::overload::work::Sort;
 use crate::rights::{self, open_tables_of};
 use crate::state::{Database, Role, State};
-use crate::transaction::{may_cross, target_of_question};
+use crate::transaction::{may_cross, target_of_diagnostics};
 
 impl Session {
     pub(super) async fn query(&mut self, incoming: &mut Incoming) -> Handled {
@@ -371,7 +371,7 @@ impl Session {
             incoming.replace_text(&keep_reports(incoming.text(), &self.state.common.lex)?);
         }
         let target = self.switches.target_before_switch(&analysis).or(target);
-        let target = target.or_else(|| target_of_question(&self.transaction, &analysis));
+        let target = target.or_else(|| target_of_diagnostics(&self.transaction, &analysis));
         let (length, uploads) = (incoming.text().len(), analysis.uploads);
         let xa = XaStatement::of(&analysis.first, incoming.text(), &self.state.common.lex);
         let mut request = Request::new(std::mem::take(&mut incoming.wire), Answer::Results);

@@ -10,7 +10,6 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep_until, timeout};
 use vt_proto::routing::{KeyspaceRoute, RoutingSnapshot};
-use vt_sql::Traits;
 use vt_wire::command::Command;
 use vt_wire::error_code::{NO_SUCH_TABLE, TOO_BIG_SELECT};
 use vt_wire::packet::put_packet;
@@ -25,7 +24,6 @@ use crate::error::{RouterError, WorkflowError};
 use crate::execute::COM_STMT_PREPARE;
 use crate::state::{Database, Prepared, Role, State, Written};
 use crate::transaction::Transaction;
-use crate::users::Needs;
 
 /// How long each retry of a statement waits for new routing. It delays the error for a table that does not exist.
 const NEWS_TIME_MAX: Duration = Duration::from_millis(200);
@@ -79,9 +77,8 @@ impl Switches {
 
     /// The server for a statement such as SHOW WARNINGS that asks about a statement run before a workflow's switch.
     pub(super) fn target_before_switch(&self, analysis: &Analysis) -> Option<Target> {
-        let asks_back =
-            analysis.traits.intersects(Traits::ASKS_BACK) && analysis.needs == Needs::NONE;
-        self.before_switch.as_deref().filter(|_| asks_back).cloned()
+        let target = self.before_switch.as_deref();
+        target.filter(|_| analysis.only_asks_back()).cloned()
     }
 }
 

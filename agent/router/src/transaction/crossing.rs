@@ -11,7 +11,6 @@ use crate::analysis::Analysis;
 use crate::backend::route::{find_replica_set, find_set, needs_keyspace};
 use crate::backend::{Request, Target, Worker};
 use crate::state::{State, Visibility};
-use crate::users::Needs;
 
 /// Whether the statements of one query may have to run on several replica sets.
 pub fn may_cross(worker: &Worker, state: &State, named: &[String]) -> bool {
@@ -24,12 +23,11 @@ pub fn may_cross(worker: &Worker, state: &State, named: &[String]) -> bool {
     held.is_some_and(|it| it.place.replica_set != *set) || set_of(&[]).is_ok_and(|it| it != set)
 }
 
-/// The target for SHOW WARNINGS, or another question without tables, if a further participant ran the last statement.
-pub fn target_of_question(transaction: &Transaction, analysis: &Analysis) -> Option<Target> {
-    let only_asks = analysis.traits.intersects(Traits::ASKS_BACK) && analysis.needs == Needs::NONE;
+/// The target for SHOW WARNINGS and the like, if a further participant ran the last statement.
+pub fn target_of_diagnostics(transaction: &Transaction, analysis: &Analysis) -> Option<Target> {
     transaction
         .last
-        .filter(|_| only_asks)
+        .filter(|_| analysis.only_asks_back())
         .and_then(|_| transaction.last_target())
 }
 

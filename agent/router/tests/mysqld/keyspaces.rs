@@ -147,6 +147,12 @@ async fn a_transaction_goes_on_in_a_keyspace_on_another_replica_set() {
         assert_eq!(found, [(1, "shop".to_owned())]);
         let own = session.query_first("SELECT DATABASE() FROM stock.product");
         assert_eq!(own.await.unwrap(), Some("shop".to_owned()));
+        let mixed = "SELECT COUNT(*) FROM stock.product JOIN events";
+        assert_eq!(code(session.query_drop(mixed).await), SEVERAL_REPLICA_SETS);
+        assert_eq!(
+            code(session.exec_drop(mixed, ()).await),
+            SEVERAL_REPLICA_SETS
+        );
         let steps = [
             "USE stock",
             "SET sql_mode = DEFAULT",
@@ -165,6 +171,10 @@ async fn a_transaction_goes_on_in_a_keyspace_on_another_replica_set() {
     let snapshot = "START TRANSACTION WITH CONSISTENT SNAPSHOT";
     run(&mut session, &["USE shop", snapshot, NAMES]).await;
     assert_eq!(code(session.query_drop(names).await), SEVERAL_REPLICA_SETS);
+    // COMMIT works even if the session's database is on a replica set that has no primary.
+    router.topology.publish(two_sets(3, Moving));
+    run(&mut session, &["USE stock", "COMMIT", "USE shop"]).await;
+    assert_eq!(name(&mut session).await, "shop");
 }
 
 /// Switching to a prepared statement's schema and back makes the server forget that statement's row count.
@@ -207,7 +217,6 @@ fn apart(server: &Mysqld, other: &Mysqld) -> RoutingSnapshot {
 /// Unqualified table names belong to the session's keyspace, which is on another replica set.
 #[tokio::test]
 async fn unqualified_names_are_not_resolved_in_the_connections_old_schema() {
-    const NO_SUCH_TABLE: [u16; 3] = [1046, 1109, 1146];
     let (server, other) = (server().await, server().await);
     let router = TestRouter::start(&server, |_| {});
     router.topology.publish(apart(&server, &other));
@@ -219,7 +228,7 @@ async fn unqualified_names_are_not_resolved_in_the_connections_old_schema() {
     let found: Option<String> = session.query_first(named).await.unwrap();
     assert_eq!(found.as_deref(), Some("stock"));
     let unnamed = session.query_drop(format!("{named} JOIN product")).await;
-    assert!(NO_SUCH_TABLE.contains(&code(unnamed)));
+    assert_eq!(code(unnamed), SEVERAL_REPLICA_SETS);
     run(&mut session, &["COMMIT"]).await;
     assert_eq!(name(&mut session).await, "shop");
 }

@@ -61,6 +61,7 @@ const SAME: &[&str] = &[
     "SELECT COUNT(*) FROM (SELECT label FROM labelled UNION SELECT body FROM letter) AS d",
     "UPDATE labelled SET id = id + 4 WHERE label = 'OK'",
     "SELECT id FROM sale ORDER BY id",
+    "UPDATE sale SET buyer = id ORDER BY id DESC LIMIT 1",
     "SELECT s.id FROM shut s JOIN town t ON t.id = s.id + 2 ORDER BY 1 FOR UPDATE OF s, t",
     "SELECT id, COUNT(*) FROM sale GROUP BY id WITH ROLLUP UNION ALL SELECT 0, 0 ORDER BY 1",
     "LOAD DATA LOCAL INFILE 'short' INTO TABLE sale",
@@ -178,6 +179,8 @@ async fn refusals(whole: &mut Conn, split: &mut Conn) -> Result<()> {
     }
     expect(split, "REPLACE INTO noted VALUES (4, 'x')", Some(1235)).await?;
     expect(split, "SELECT 1 FROM noted USE INDEX (PRIMARY)", Some(1176)).await?;
+    let printed = "SELECT CONCAT(CASE id WHEN 1 THEN 0.5 ELSE zip END) FROM town";
+    expect(split, printed, Some(1235)).await?;
     let upsert =
         "INSERT INTO town (id) SELECT id FROM tag ON DUPLICATE KEY UPDATE zip = (tag.name = 'FIX')";
     expect(split, upsert, Some(1235)).await?;

@@ -208,10 +208,10 @@ impl<'s, 'a> Change<'s, 'a> {
             .child(tree.root(), |it| it == NodeKind::OrderBy)
             .is_some();
         query.text("SELECT ").text(identity.join(&b", "[..]));
+        // Items get aliases where ORDER BY could not tell two of one name apart.
         for index in &self.asked {
             let value = self.assigned[*index].1;
             query.text(", ").node(value);
-            // ORDER BY could not tell two items of one name apart.
             if statement.column_name(value).is_some() && has_order {
                 query.text(format!(" AS vt_value{index}"));
             }

@@ -22,9 +22,7 @@ pub fn rows_of_each<'s, 'a>(
     }
     let locks_gaps = statement.catalog.isolation() > Isolation::ReadCommitted;
     for (change, rows) in found.iter().rev().skip(1).filter(|_| !locks_gaps) {
-        let mut query = change.rows_query(&[])?;
-        // Other text, or it would get the first answer.
-        query.sql.push(b' ');
+        let query = change.rows_query(&[])?.anew();
         let again = change.matched(statement.questions.rows(query)?, 0)?;
         let known = BTreeSet::from_iter(change.keys(rows).1);
         if change.keys(&again).1.iter().any(|it| !known.contains(it)) {

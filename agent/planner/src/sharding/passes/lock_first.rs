@@ -58,10 +58,9 @@ fn lock_parents(
         && InPlace::of(statement, all).is_none_or(|it| it.reads_other_shards())
         && !keys(statement, table)?.referencing.is_empty()
     {
-        let mut query = Change::of(statement, all, table, &|_| false)?.keys_query()?;
+        let query = Change::of(statement, all, table, &|_| false)?.keys_query()?;
         // A later pass asks the same, and must not get this answer.
-        query.sql.push(b' ');
-        statement.questions.attempt(query)?;
+        statement.questions.attempt(query.anew())?;
     }
     Ok(())
 }

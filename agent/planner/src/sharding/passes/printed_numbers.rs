@@ -9,6 +9,7 @@ use vt_sql::{
 use super::pass::{PassOutcome::Unchanged, PassResult, rewritten};
 use crate::sharding::catalog::column::{Column, ColumnKind};
 use crate::sharding::context::Statement;
+use crate::sharding::refusal::construct;
 use crate::sharding::route::derived::TableColumn;
 use crate::sharding::select::reduce::is_spread;
 use crate::sharding::sql::select_item::keep_names;
@@ -49,6 +50,11 @@ pub fn run<'a>(statement: &Statement<'a>, all: &mut [RoutedTable<'a>]) -> PassRe
     let strings = tree.descendants(tree.root());
     for node in strings.flat_map(|it| reader.read_as_strings(it)) {
         let node = tree.bare(node);
+        if pads && reader.may_pass_zeros_on(node) {
+            return construct(
+                "a CASE of numbers with a ZEROFILL column, read as a string over several shards; write CONCAT() around that column",
+            );
+        }
         let width = reader.column(node).and_then(Column::padded_width);
         if let Some(width) = width.filter(|_| pads) {
             let number = [statement.text(node), b" + 0"].concat();
@@ -106,17 +112,32 @@ impl<'a> Reader<'_, 'a> {
         if has_string { results } else { Vec::new() }
     }
 
+    fn results_of_case(&self, case: NodeId) -> Vec<NodeId> {
+        let tree = self.statement.tree;
+        let arms = tree.children(case);
+        let arms = arms.filter(|it| matches!(tree.kind(*it), NodeKind::When | NodeKind::Else));
+        arms.filter_map(|it| tree.children(it).last()).collect()
+    }
+
+    /// Whether the node is a CASE of numbers with a ZEROFILL result. MySQL prints the zeros if its type is DECIMAL.
+    fn may_pass_zeros_on(&self, node: NodeId) -> bool {
+        let tree = self.statement.tree;
+        let is_padded = |it: &NodeId| {
+            self.column(tree.bare(*it))
+                .and_then(Column::padded_width)
+                .is_some()
+        };
+        tree.kind(node) == NodeKind::Case
+            && self.results_of_case(node).iter().any(is_padded)
+            && self.read_as_strings(node).is_empty()
+    }
+
     /// The children or grandchildren of a node that it reads as strings.
     fn read_as_strings(&self, node: NodeId) -> Vec<NodeId> {
         let tree = self.statement.tree;
         match tree.kind(node) {
             NodeKind::Call { .. } => self.string_arguments(node),
-            NodeKind::Case => {
-                let arms = tree.children(node);
-                let arms =
-                    arms.filter(|it| matches!(tree.kind(*it), NodeKind::When | NodeKind::Else));
-                self.if_one_is_a_string(arms.filter_map(|it| tree.children(it).last()).collect())
-            }
+            NodeKind::Case => self.if_one_is_a_string(self.results_of_case(node)),
             NodeKind::Like { .. }
             | NodeKind::Regexp { .. }
             | NodeKind::Operator(Operator::Concat)

@@ -103,6 +103,12 @@ impl Query {
         }
     }
 
+    /// The same query with other text, so that it shares no answer with this one.
+    pub(crate) fn anew(mut self) -> Self {
+        self.sql.push(b' ');
+        self
+    }
+
     /// A query for the values of expressions that read no table, such as user variables.
     pub fn of_values(expressions: &[&[u8]]) -> Self {
         let sql = [b"SELECT ", &expressions.join(&b", "[..])[..]].concat();

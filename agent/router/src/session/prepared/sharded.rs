@@ -40,6 +40,7 @@ impl Session {
         if self.catalog_for(analysis).is_none()
             && rewriter.suspect(sql, &analysis.schemas).is_none()
         {
+            rewriter.check_one_replica_set(sql, analysis)?;
             return Ok(Shaped::default());
         }
         // The statement keeps the client's table names, because the routing rules may change before it runs.
