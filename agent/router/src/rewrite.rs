@@ -4,13 +4,10 @@
 mod information_schema;
 mod literal;
 mod moving_tables;
+mod own_tables;
 pub mod parameters;
 
 use vt_planner::metadata::{Fact, with_facts};
-use vt_sql::syntax::{
-    names::{self, Names},
-    parse,
-};
 use vt_sql::{
     Kind, Traits,
     ddl::{decode, defined_table},
@@ -74,14 +71,8 @@ impl Rewriter<'_> {
         sql: &[u8],
         analysis: &Analysis,
     ) -> Result<(), RouterError> {
-        let has_own_table = || {
-            let tree = parse(sql, &self.state.common.lex, self.state.modes());
-            let mut tables = tree
-                .into_iter()
-                .flat_map(|it| Names::of(&it, sql, &()).tables);
-            tables.any(|it| matches!(it.source, names::Source::Stored { schema: None, .. }))
-        };
-        if self.lacks_database(analysis) && has_own_table() {
+        let (options, modes) = (&self.state.common.lex, self.state.modes());
+        if self.lacks_database(analysis) && own_tables::has_any(sql, options, modes) {
             return Err(RouterError::SeveralReplicaSets {
                 first: self.state.database_name().to_owned(),
                 second: analysis.schemas.join(", "),

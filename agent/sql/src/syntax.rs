@@ -113,3 +113,29 @@ pub fn parse_from(
         })),
     }
 }
+
+/// Parses the queries and writes within a first statement of any kind, such as the SELECT of a CREATE VIEW, and skips
+/// the rest. `TABLE t` counts as a query, also in `ALTER TABLE t`.
+pub fn parse_embedded(sql: &[u8], options: &LexOptions, modes: Modes) -> Vec<Tree> {
+    let mut trees = Vec::new();
+    let Ok(tokens) = token::tokens(sql, 0, options) else {
+        return trees;
+    };
+    let mut cursor = cursor::Cursor::new(sql, tokens, modes);
+    while cursor.what() != token::What::End {
+        // A parenthesis may open an expression as well as a query.
+        if cursor.accept_sign(token::Sign::Open) {
+            continue;
+        }
+        let start = cursor.here();
+        let mut parser = parser::Parser::new(cursor, builder::TreeBuilder::for_tokens(0));
+        if let Ok(root) = parser.query_or_write() {
+            trees.push(parser.nodes.into_tree(root));
+        }
+        cursor = parser.cursor;
+        if cursor.here() == start {
+            cursor.step();
+        }
+    }
+    trees
+}

@@ -233,6 +233,42 @@ async fn unqualified_names_are_not_resolved_in_the_connections_old_schema() {
     assert_eq!(name(&mut session).await, "shop");
 }
 
+/// `events` is a table of the session's keyspace, but `information_schema` has one of that name, too.
+#[tokio::test]
+async fn no_kind_of_statement_reads_information_schema_for_a_table_of_the_session() {
+    let (server, other) = (server().await, server().await);
+    let router = TestRouter::start(&server, |_| {});
+    router.topology.publish(apart(&server, &other));
+    let grants = [("shop", "read,write,ddl"), ("stock", "read,write,ddl")];
+    router.keep(&[KeptUser::new("builder", &grants)]);
+    let builder = router.options("stock").user(Some("builder"));
+    let mut session = Conn::new(builder).await.unwrap();
+    run(&mut session, &["SET sql_mode = 'ANSI'"]).await;
+    // The user variable pins the session to its server connection, whose schema was `stock`.
+    let text = "SET @text = 'SELECT COUNT(*) FROM stock.product JOIN events'";
+    run(&mut session, &[text, "USE shop"]).await;
+    let mixed = [
+        "CREATE TABLE stock.copy AS SELECT * FROM events",
+        "CREATE VIEW stock.recent AS SELECT 1 FROM stock.product, \"events\"",
+        "SET @count = (SELECT COUNT(*) FROM stock.product JOIN events)",
+        "DO (SELECT COUNT(*) FROM stock.product JOIN (events))",
+        "EXPLAIN SELECT 1 FROM stock.product JOIN events",
+        "PREPARE mixed FROM 'SELECT COUNT(*) FROM stock.product JOIN events'",
+        "PREPARE mixed FROM @text",
+    ];
+    for sql in mixed {
+        let refused = session.query_drop(sql).await;
+        assert_eq!(code(refused), SEVERAL_REPLICA_SETS, "{sql}");
+    }
+    assert_eq!(code(session.prep(mixed[0]).await), SEVERAL_REPLICA_SETS);
+    let qualified = [
+        "CREATE TABLE stock.copy AS SELECT * FROM stock.product",
+        "CREATE PROCEDURE stock.list() SELECT * FROM product",
+        "SHOW TABLE STATUS FROM stock",
+    ];
+    run(&mut session, &qualified).await;
+}
+
 /// A connection cannot unset its schema, so it uses `information_schema`, where tables show other sessions' SQL.
 #[tokio::test]
 async fn a_connection_left_in_information_schema_cannot_read_the_process_list() {

@@ -11,25 +11,29 @@ use crate::token::TokenKind;
 
 impl Parser<'_> {
     pub fn statement(&mut self) -> Parsed {
-        let start = self.cursor.here();
-        let with = self.with()?;
-        let statement = match self.cursor.word() {
-            Word::Insert | Word::Replace if with.is_none() => {
-                WriteParser::new(self, start, with).insert()?
-            }
-            Word::Update => WriteParser::new(self, start, with).update()?,
-            Word::Delete => WriteParser::new(self, start, with).delete()?,
-            _ if self.cursor.begins_query() || self.cursor.is_sign(Sign::Open) => {
-                self.query_behind(with)?
-            }
-            Word::Values => return self.cursor.expected("a query"),
-            _ if with.is_none() => return self.cursor.fail(Problem::NoQuery),
-            _ => return self.cursor.expected("a query"),
-        };
+        let statement = self.query_or_write()?;
         match self.cursor.what() {
             What::End => Ok(statement),
             What::Word(Word::Qualify) => self.cursor.unsupported("QUALIFY"),
             _ => self.cursor.expected("the end of the statement"),
+        }
+    }
+
+    pub fn query_or_write(&mut self) -> Parsed {
+        let start = self.cursor.here();
+        let with = self.with()?;
+        match self.cursor.word() {
+            Word::Insert | Word::Replace if with.is_none() => {
+                WriteParser::new(self, start, with).insert()
+            }
+            Word::Update => WriteParser::new(self, start, with).update(),
+            Word::Delete => WriteParser::new(self, start, with).delete(),
+            _ if self.cursor.begins_query() || self.cursor.is_sign(Sign::Open) => {
+                self.query_behind(with)
+            }
+            Word::Values => self.cursor.expected("a query"),
+            _ if with.is_none() => self.cursor.fail(Problem::NoQuery),
+            _ => self.cursor.expected("a query"),
         }
     }
 
