@@ -105,7 +105,8 @@ pub fn parse_from(
     let tokens = token::tokens(sql, offset, options)?;
     let nodes = builder::TreeBuilder::for_tokens(tokens.len());
     let mut parser = parser::Parser::new(cursor::Cursor::new(sql, tokens, modes), nodes);
-    match parser.statement() {
+    let root = parser.query_or_write();
+    match root.and_then(|root| parser.cursor.expect_end().map(|()| root)) {
         Ok(root) => Ok(parser.nodes.into_tree(root)),
         Err(cursor::Stop) => Err(parser.cursor.error.unwrap_or(SyntaxError {
             span: crate::token::Span::new(offset, offset),

@@ -123,6 +123,14 @@ impl<'a> Cursor<'a> {
         self.expected(name)
     }
 
+    pub fn expect_end(&mut self) -> Parsed<()> {
+        match self.what() {
+            What::End => Ok(()),
+            What::Word(Word::Qualify) => self.unsupported("QUALIFY"),
+            _ => self.expected("the end of the statement"),
+        }
+    }
+
     pub fn open(&mut self) -> Parsed<()> {
         if self.accept_sign(Sign::Open) {
             return Ok(());

@@ -10,15 +10,6 @@ use super::word::{Use, Word};
 use crate::token::TokenKind;
 
 impl Parser<'_> {
-    pub fn statement(&mut self) -> Parsed {
-        let statement = self.query_or_write()?;
-        match self.cursor.what() {
-            What::End => Ok(statement),
-            What::Word(Word::Qualify) => self.cursor.unsupported("QUALIFY"),
-            _ => self.cursor.expected("the end of the statement"),
-        }
-    }
-
     pub fn query_or_write(&mut self) -> Parsed {
         let start = self.cursor.here();
         let with = self.with()?;
