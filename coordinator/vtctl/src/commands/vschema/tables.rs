@@ -20,6 +20,9 @@ const SAMPLE_ROWS: u64 = 2_000;
 /// A table with more rows than this is not sampled randomly, because that would read all of them.
 const SCANNED_ROWS_MAX: u64 = 2_000_000;
 const QUERY_TIMEOUT: Duration = Duration::from_secs(120);
+const OVERLOADED: u16 = 9016;
+/// There is no pause between attempts, because the router has made each wait for its turn.
+const OVERLOAD_ATTEMPTS: usize = 6;
 
 type Fields = Vec<Option<Vec<u8>>>;
 
@@ -36,6 +39,19 @@ fn text(field: Option<&Option<Vec<u8>>>) -> String {
 pub fn is_passing(error: &anyhow::Error) -> bool {
     const CODES: [u16; 6] = [1062, 1205, 1213, 3572, 9001, 9002];
     matches!(error.downcast_ref(), Some(mysql_async::Error::Server(it)) if CODES.contains(&it.code))
+}
+
+/// Runs a statement again if the router has held it back or stopped it because its server is overloaded.
+async fn despite_overload<T>(
+    mut run: impl AsyncFnMut() -> mysql_async::Result<T>,
+) -> mysql_async::Result<T> {
+    for _ in 1..OVERLOAD_ATTEMPTS {
+        match run().await {
+            Err(mysql_async::Error::Server(it)) if it.code == OVERLOADED => {}
+            answer => return answer,
+        }
+    }
+    run().await
 }
 
 pub async fn read(login: &Login, keyspace: &str) -> anyhow::Result<Schema> {
@@ -77,7 +93,8 @@ impl TableReader {
     }
 
     pub async fn rows(&mut self, sql: &str) -> anyhow::Result<Vec<Fields>> {
-        let rows = tokio::time::timeout(QUERY_TIMEOUT, self.session.query::<Row, _>(sql)).await;
+        let rows = despite_overload(async || self.session.query::<Row, _>(sql).await);
+        let rows = tokio::time::timeout(QUERY_TIMEOUT, rows).await;
         let fields = |row: Row| (0..row.len()).map(|at| row.get(at).flatten()).collect();
         Ok(rows
             .context("the query timed out")??
@@ -172,5 +189,33 @@ impl TableReader {
             .bytes
             .max((bytes / sample.len().max(1) as u64).saturating_mul(rows));
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn only_an_overload_is_retried_and_not_for_ever() {
+        for (code, failures, expected) in [
+            (OVERLOADED, 2, (true, 3)),
+            (OVERLOADED, 99, (false, OVERLOAD_ATTEMPTS)),
+            (1146, 2, (false, 1)),
+        ] {
+            let mut attempts = 0;
+            let answer = despite_overload(async || {
+                attempts += 1;
+                if attempts > failures {
+                    return Ok(());
+                }
+                Err(mysql_async::Error::Server(mysql_async::ServerError {
+                    code,
+                    message: String::new(),
+                    state: String::new(),
+                }))
+            });
+            assert_eq!((answer.await.is_ok(), attempts), expected);
+        }
     }
 }
