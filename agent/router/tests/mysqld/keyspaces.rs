@@ -231,14 +231,8 @@ async fn unqualified_names_are_not_resolved_in_the_connections_old_schema() {
     assert_eq!(code(unnamed), SEVERAL_REPLICA_SETS);
     run(&mut session, &["COMMIT"]).await;
     assert_eq!(name(&mut session).await, "shop");
-}
 
-/// `events` is a table of the session's keyspace, but `information_schema` has one of that name, too.
-#[tokio::test]
-async fn no_kind_of_statement_reads_information_schema_for_a_table_of_the_session() {
-    let (server, other) = (server().await, server().await);
-    let router = TestRouter::start(&server, |_| {});
-    router.topology.publish(apart(&server, &other));
+    // `information_schema` has a table `events`, too. No kind of statement may read that one instead.
     let grants = [("shop", "read,write,ddl"), ("stock", "read,write,ddl")];
     router.keep(&[KeptUser::new("builder", &grants)]);
     let builder = router.options("stock").user(Some("builder"));
