@@ -77,6 +77,13 @@ pub enum RouterError {
     #[error("vitrail: {0} has no reachable server; rows of its shards may be missing")]
     LeftOut(String),
     #[error(
+        "vitrail: a unique key could not be checked on the primary of {replica_set} (error {cause}), so the statement has changed nothing; send it again"
+    )]
+    KeyUnconfirmed {
+        replica_set: String,
+        cause: ErrorCode,
+    },
+    #[error(
         "vitrail: it is not known whether the transaction was committed when the connection to the primary of {replica_set} broke; send ROLLBACK, and check whether it took effect before you retry"
     )]
     TransactionUnknown { replica_set: String },
@@ -387,7 +394,7 @@ impl RouterError {
             Self::TransactionLost { .. } => TRANSACTION_LOST,
             Self::TransactionTooLong { .. } => TRANSACTION_TOO_LONG,
             Self::SessionStateLost { .. } => SESSION_STATE_LOST,
-            Self::NoPrimary { .. } | Self::LeftOut(_) => NO_PRIMARY,
+            Self::NoPrimary { .. } | Self::LeftOut(_) | Self::KeyUnconfirmed { .. } => NO_PRIMARY,
             Self::HoldFull { .. } => HOLD_FULL,
             Self::PoolExhausted { .. } | Self::QueueTooLong { .. } => POOL_EXHAUSTED,
             Self::NoReplica { .. } => NO_REPLICA,

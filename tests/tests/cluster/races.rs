@@ -133,6 +133,7 @@ pub async fn end_as_on_one_server(cluster: &LocalCluster) -> Result<()> {
     scene().await?.keeps_a_parent_that_gets_a_child().await?;
     scene().await?.upserts_a_row_that_comes_back().await?;
     for begin in ["DO 0", "BEGIN"] {
+        scene().await?.loses_its_receipt(begin).await?;
         for taking in [
             "INSERT INTO ticket VALUES (?, 4)",
             "UPDATE ticket SET number = ? WHERE id = 4",
@@ -246,6 +247,29 @@ impl Scene {
             tokio::try_join!(run(&mut self.waiter, &upsert), restoring)?;
         }
         expect(&mut self.other, "SELECT SUM(n) FROM badge", 2).await
+    }
+
+    /// The connection that confirms the search for a duplicate ends, as in a failover. The client can just retry.
+    async fn loses_its_receipt(&mut self, begin: &str) -> Result<()> {
+        let hold = "BEGIN; SELECT 1 FROM vitrail.commit_decisions FOR UPDATE";
+        run(&mut self.servers[1], hold).await?;
+        run(&mut self.waiter, begin).await?;
+        let meanwhile = async {
+            let sql = "SELECT id FROM performance_schema.processlist WHERE info LIKE 'INSERT INTO vitrail.commit_decisions%'";
+            let server = &mut self.servers[1];
+            let waiting = async || anyhow::Ok(server.query_first(sql).await?);
+            let id: u64 = eventually("a receipt waits", waiting).await?;
+            run(server, &format!("KILL {id}; COMMIT")).await
+        };
+        let insert = "INSERT INTO badge VALUES (3, 8, NULL, 0)";
+        let (inserted, ended) = tokio::join!(self.waiter.query_drop(insert), meanwhile);
+        ended?;
+        ensure!(
+            matches!(&inserted, Err(mysql_async::Error::Server(it)) if it.code == 9004),
+            "{inserted:?}"
+        );
+        let again = format!("{insert}; COMMIT; DELETE FROM badge WHERE id = 3");
+        run(&mut self.waiter, &again).await
     }
 
     /// An INSERT has got its id and waits for a lock. Meanwhile the statement `taking` stores that id in another shard.

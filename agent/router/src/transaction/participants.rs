@@ -263,11 +263,17 @@ impl Transaction {
         let failure = RefCell::new(None);
         let steps = unproven.map(|participant| {
             let (state, failure) = (&mut participant.state, &failure);
-            let decider = ReplicaSetName::clone(&participant.replica_set);
+            let set = &participant.replica_set;
+            let decider = ReplicaSetName::clone(set);
             Box::pin(async move {
                 let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
                 let id = CommitId::new(now.as_millis() as u64, rand::random());
-                let receipt = Xid { id, number: 0, decider }.insert_receipt();
+                let receipt = Xid {
+                    id,
+                    number: 0,
+                    decider,
+                }
+                .insert_receipt();
                 let confirmed = match run_step(worker, state, &receipt).await {
                     // An agent of an earlier release may not have made the table yet.
                     Err(error) if WITHOUT_INTERNAL_TABLE.contains(&error.code()) => return,
@@ -277,10 +283,9 @@ impl Transaction {
                 if let Err(error) = confirmed {
                     // The client's own transaction is unharmed, whatever has become of the receipt.
                     state.broken = None;
-                    *failure.borrow_mut() = Some(RouterError::OfServer {
-                        code: error_code::UNKNOWN_ERROR,
-                        sql_state: *b"HY000",
-                        message: format!("vitrail: a unique key could not be checked, so the statement has changed nothing; send it again. The cause: {error}"),
+                    *failure.borrow_mut() = Some(RouterError::KeyUnconfirmed {
+                        replica_set: set.to_string(),
+                        cause: error.code(),
                     });
                 }
             })
