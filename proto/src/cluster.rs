@@ -33,6 +33,11 @@ pub fn successor(cluster_id: &str, unix_ms: u64) -> String {
     format!("{cluster}.{}", unix_ms.max(number + 1))
 }
 
+/// The part of a cluster id that a restore of its coordinators keeps.
+pub fn permanent_part(cluster_id: &str) -> &str {
+    split(cluster_id).0
+}
+
 /// Splits a cluster id into its permanent part and the number of its coordinator group.
 fn split(cluster_id: &str) -> (&str, u64) {
     // The cluster's name may contain dots, so only a dot after the last dash starts the number.

@@ -24,6 +24,7 @@ pub mod gtid;
 pub mod ids;
 pub mod inspection;
 pub mod keyrange;
+pub mod layouts;
 pub mod log_tail;
 pub mod moves;
 pub mod prepared;
@@ -66,5 +67,7 @@ fn hex(bytes: &[u8]) -> String {
 pub const LEADER_KEY: &str = "vitrail-leader";
 /// The gRPC metadata key that is `true` if the request may be retried with the same request id.
 pub const RETRYABLE_KEY: &str = "vitrail-retryable";
+/// The gRPC metadata key with which a coordinator that has no topology yet asks a router for the routing that it has kept.
+pub const WANTS_ROUTING_KEY: &str = "vitrail-wants-routing";
 /// The gRPC metadata key in which an overloaded leader says how many milliseconds to wait before the next attempt.
 pub const RETRY_AFTER_KEY: &str = "vitrail-retry-after-ms";

@@ -9,12 +9,13 @@ pub mod attempt;
 mod choice;
 pub mod deferred;
 pub mod diagnostics;
+pub mod fence;
 pub mod head;
 pub mod hold;
 pub mod internal;
 mod keyspaces;
 pub mod layout;
-mod moving;
+pub mod moving;
 pub mod neighbours;
 mod not_run;
 pub mod own_account;
@@ -217,6 +218,12 @@ pub struct Begun {
 }
 
 impl Request {
+    /// Whether the command has this name, even inside a string or a longer name.
+    fn names(&self, name: &str) -> bool {
+        let mut parts = self.wire.windows(name.len());
+        parts.any(|it| it == name.as_bytes())
+    }
+
     #[must_use]
     pub fn new(wire: Vec<u8>, answer: Answer) -> Self {
         Self {

@@ -271,13 +271,14 @@ impl Router {
             .audit
             .map(|it| Audit::start(it, metrics.audit_lines_dropped.clone()));
         let shared = Arc::new(Shared {
-            topology,
+            topology: topology.clone(),
             directory: Directory::new(config.users),
             failed_logins: session::FailedLogins::default(),
             access: Access {
                 credentials: config.backend,
                 tls: config.server_tls,
                 local: config.local_server,
+                topology,
             },
             tls: config.tls,
             is_tls_required: config.is_tls_required,

@@ -144,6 +144,7 @@ async fn serve(
     let sweepers = [&*worker, worker.side()]
         .map(|it| spawn_local(Rc::clone(&it.pool).sweep(shared.topology.clone())));
     if let Some(checks) = checks {
+        spawn_local(Rc::clone(&worker.side().pool).keep_fence(shared.elsewhere.clone()));
         spawn_local(definitions::serve(
             Rc::clone(&worker),
             Arc::clone(&shared),

@@ -7,6 +7,7 @@ pub mod bucket;
 mod checkout;
 pub mod connect;
 pub mod connection;
+mod fence;
 pub mod insert_id;
 pub mod kill;
 pub mod limit;
@@ -200,6 +201,7 @@ impl Pool {
             capabilities: bucket.key.capabilities,
             collation: bucket.key.collation,
             schema: schema.cloned(),
+            is_for_sessions: true,
         };
         let mut connection = connect(options, &self.access, slot).await?;
         connection.limit_life(self.limits.life);

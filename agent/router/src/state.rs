@@ -14,7 +14,7 @@ mod written;
 
 use std::borrow::Cow;
 use std::cell::RefCell;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::sync::Arc;
 
@@ -148,6 +148,8 @@ pub struct State {
     pub named_statements: BTreeMap<Vec<u8>, NamedStatement>,
     /// The digests of all statements from SQL's PREPARE, also of those that only a server keeps.
     pub named_digests: BTreeMap<Vec<u8>, DigestId>,
+    /// The keyspaces that those statements use.
+    pub prepared_keyspaces: BTreeSet<String>,
     /// The session's database may have changed since it prepared one of `statements`.
     pub has_moved: bool,
     pub next_statement_id: u32,
@@ -198,6 +200,7 @@ impl State {
             statements: BTreeMap::new(),
             named_statements: BTreeMap::new(),
             named_digests: BTreeMap::new(),
+            prepared_keyspaces: BTreeSet::new(),
             has_moved: false,
             next_statement_id: 1,
             lease: None,
@@ -283,6 +286,7 @@ impl State {
         self.statements.clear();
         self.named_statements.clear();
         self.named_digests.clear();
+        self.prepared_keyspaces.clear();
         self.set_collation(collation::OF_SERVER);
     }
 

@@ -3,6 +3,7 @@
 //! It never contacts a coordinator: the code that receives a snapshot publishes it here.
 
 mod alters;
+mod fence;
 mod used_sets;
 
 use std::collections::BTreeMap;
@@ -12,10 +13,11 @@ use std::sync::{Arc, Mutex, PoisonError};
 use arc_swap::ArcSwap;
 use tokio::sync::watch;
 use vt_proto::cluster::{Kinship, kinship};
-use vt_proto::epoch::Epoch;
+use vt_proto::epoch::{Epoch, Revision};
 use vt_proto::ids::{KeyspaceName, ReplicaSetName};
 use vt_proto::routing::{KeyspaceRoute, RoutingSnapshot, RoutingVersion, ServingState};
 
+pub use self::fence::{Fence, InUse};
 pub use self::used_sets::UsedSets;
 
 /// The routers' view of the cluster. Clones share it.
@@ -31,7 +33,7 @@ struct Shared {
     address: AtomicUsize,
     /// Whether any keyspace has routing rules. Cached here, because every statement checks it.
     has_rules: AtomicBool,
-    /// Whether any keyspace is held for a workflow's switch, or has shards that are being moved.
+    /// Whether any keyspace is held for a workflow's switch, has shards that are being moved, or has outdated routing.
     has_holds: AtomicBool,
     /// Counts the published snapshots. Tasks that wait for a routing change watch it.
     taken: watch::Sender<u64>,
@@ -41,6 +43,7 @@ struct Shared {
     table_switches: Mutex<BTreeMap<KeyspaceName, RoutingVersion>>,
     alters: alters::Alters,
     used: Arc<UsedSets>,
+    fence: Fence,
 }
 
 impl Default for Topology {
@@ -63,6 +66,7 @@ impl Topology {
                 table_switches: Mutex::default(),
                 alters: alters::Alters::default(),
                 used: Arc::default(),
+                fence: Fence::default(),
             }),
         };
         topology.publish(first);
@@ -122,13 +126,34 @@ impl Topology {
             .keyspaces
             .iter()
             .any(|it| it.is_held() || it.moving().is_some());
-        self.shared.has_holds.store(has_holds, Ordering::Release);
+        self.shared.has_holds.fetch_or(has_holds, Ordering::Release);
         // First the address: a session that has loaded the new snapshot must not find that the old one is current.
         let address = Arc::as_ptr(&snapshot).addr();
         self.shared.address.store(address, Ordering::SeqCst);
-        self.shared.current.store(snapshot);
+        self.shared.current.store(Arc::clone(&snapshot));
+        // Only now, or a statement could find no obstacle and the old snapshot.
+        let is_outdated = self.shared.fence.update(&snapshot, &BTreeMap::new());
+        self.shared
+            .has_holds
+            .store(has_holds || is_outdated, Ordering::Release);
         self.shared.taken.send_modify(|count| *count += 1);
         true
+    }
+
+    /// Takes a server's rows of layouts: the revision that routers need for each keyspace, by its number.
+    pub fn note_layouts(&self, rows: &BTreeMap<u32, Revision>) {
+        if rows.is_empty() {
+            return;
+        }
+        let _no_publishing = self.shared.highest.lock();
+        if self.shared.fence.update(&self.load(), rows) {
+            self.shared.has_holds.store(true, Ordering::Release);
+        }
+    }
+
+    #[must_use]
+    pub fn fence(&self) -> &Fence {
+        &self.shared.fence
     }
 
     fn note_table_switches(&self, before: &RoutingSnapshot, now: &RoutingSnapshot) {
@@ -201,7 +226,6 @@ impl Topology {
 #[cfg(test)]
 pub(crate) mod tests {
     use super::*;
-    use vt_proto::epoch::Revision;
     use vt_proto::routing::{ReplicaSetRoute, RoutingVersion};
     use vt_proto::topology::Endpoint;
 
@@ -234,6 +258,46 @@ pub(crate) mod tests {
             })],
             ..RoutingSnapshot::default()
         }
+    }
+
+    #[test]
+    fn a_keyspace_is_outdated_until_routing_reaches_the_revision_of_its_row() {
+        let with_shop = |revision| RoutingSnapshot {
+            keyspaces: vec![Arc::new(KeyspaceRoute {
+                name: "shop".parse().unwrap(),
+                shards: Vec::new(),
+                vschema: None,
+                routing_rules: None,
+                workflows: Vec::new(),
+                handovers: Vec::new(),
+                layouts: Vec::new(),
+                last_switch: None,
+                is_changing_columns: false,
+                online_ddl: false,
+                transaction_mode: None,
+            })],
+            ..snapshot(revision, 1)
+        };
+        let topology = Topology::new(with_shop(5));
+        let is_outdated = || {
+            let outdated = topology.fence().outdated(&topology.load());
+            assert_eq!(topology.has_holds(), !outdated.is_empty());
+            topology.has_holds()
+        };
+        let note = |cluster, revision| {
+            let number = vt_proto::layouts::keyspace_number(cluster, "shop");
+            topology.note_layouts(&[(number, Revision(revision))].into());
+        };
+        note("another", 9);
+        note("c", 5);
+        assert!(!is_outdated());
+        note("c", 8);
+        // A replica that lags has an older row.
+        note("c", 6);
+        topology.publish(with_shop(7));
+        assert!(is_outdated());
+        topology.publish(with_shop(8));
+        assert!(!is_outdated());
     }
 
     #[test]

@@ -15,6 +15,7 @@ use std::{
 use vt_proto::{
     atomic_commit::{DECISIONS, GATE, SCHEMA},
     ids::ReplicaSetName,
+    layouts::LAYOUTS,
     routing::{KeyspaceRoute, RoutingSnapshot},
     row_moves::ROW_MOVES,
     user::{GrantScope, Rights, User, server_password},
@@ -42,7 +43,6 @@ const WRITE: &[&str] = &[
     "CREATE TEMPORARY TABLES",
 ];
 const DDL: &[&str] = &[
-    "SELECT",
     "INSERT",
     "EXECUTE",
     "CREATE",
@@ -212,13 +212,14 @@ impl Account {
             account.everywhere.insert(XA.to_owned());
         }
         // Grant access to the internal tables that routers use in a user's transaction, for atomic commits,
-        // snapshots and moved rows.
+        // snapshots and moved rows, and on the fence that they read after each login.
         let mut grant = |table: &str, words: &[&str]| {
             let key = (SCHEMA.to_owned(), table.to_owned());
             let words = words.iter().map(|it| (*it).to_owned());
             account.tables.insert(key, words.collect());
         };
         grant(GATE, &["SELECT"]);
+        grant(LAYOUTS, &["SELECT"]);
         // The `ddl` right counts as writing here, because CREATE TABLE ... SELECT writes rows too.
         if has(|it| it.write || it.ddl || it.admin) {
             grant(DECISIONS, &["INSERT"]);

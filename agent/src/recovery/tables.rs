@@ -1,9 +1,10 @@
-//! The tables of atomic commits and of moved rows. They are replicated like the data.
+//! The tables of atomic commits, of moved rows and of the fence for routers. They are replicated like the data.
 
 use std::time::Duration;
 
 use vt_proto::atomic_commit::{DECISIONS, GATE, SCHEMA};
-use vt_proto::row_moves::{MoveCounter, ROW_MOVES};
+use vt_proto::layouts::{self, LAYOUTS};
+use vt_proto::row_moves::MoveCounter;
 
 use crate::mysqld::{
     admin_conn::{AdminConn, AdminError},
@@ -15,10 +16,10 @@ const CREATE_LIMIT: Duration = Duration::from_secs(30);
 
 /// Creates missing tables. Returns whether the supervisor has also granted all accounts their privileges on them.
 pub(super) async fn make_ready(conn: &mut AdminConn) -> Result<bool, AdminError> {
-    // The row of the gate and the table of moves are created last, so they prove that all else exists.
+    // The row of the gate and the table of layouts are created last, so they prove that all else exists.
     match conn
         .rows::<u8>(&format!(
-            "SELECT 1 FROM {SCHEMA}.{GATE} LEFT JOIN {SCHEMA}.{ROW_MOVES} ON FALSE"
+            "SELECT 1 FROM {SCHEMA}.{GATE} LEFT JOIN {SCHEMA}.{LAYOUTS} ON FALSE"
         ))
         .await
     {
@@ -45,6 +46,7 @@ async fn create(conn: &mut AdminConn) -> Result<(), AdminError> {
         ),
         format!("INSERT IGNORE INTO {SCHEMA}.{GATE} VALUES (1)"),
         MoveCounter::create_table(),
+        layouts::create_table(),
     ] {
         conn.execute_within(&statement, CREATE_LIMIT).await?;
     }

@@ -237,7 +237,8 @@ def a_router_that_misses_a_move_does_not_skip_its_changes(stage: Stage) -> None:
             move.do(command)
             shop.run(shop.change(100, n=value))
         for consumer in consumers:
-            contains(consumer.read(port), f"{shop.name} has moved away from {MAIN}")
+            # It hangs up, as it does without a primary, so that the consumer tries again.
+            contains(consumer.read(port), "Lost connection")
             equal(re.findall(r"@4=(7100\d)", consumer.text), [], "the changes that the cut-off router has sent")
     equal(consumers[-1].read(), "", "the error of another router")
     equal(re.findall(r"@4=(7100\d)", consumers[-1].text), ["71001", "71001", "71002"], "the row's values, before and after each change")

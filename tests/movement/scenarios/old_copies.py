@@ -2,9 +2,16 @@
 
 import os
 import re
+import struct
 import subprocess
+from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import contextmanager, suppress
 from datetime import UTC, datetime
+from functools import partial
 from pathlib import Path
+
+from pymysql.constants import CLIENT, COMMAND
 
 from ..cluster import MAIN, SECOND, USER
 from ..consumer import GTID, Consumer
@@ -40,6 +47,27 @@ def dump(stage: Stage, keyspace: str, port: int | None = None) -> list[str] | No
     return None if done.returncode else re.findall(r"(?m)^INSERT INTO (.*);", done.stdout)
 
 
+def stock_with_function(stage: Stage) -> str:
+    name = stock(stage)
+    stage.application(name).run("CREATE FUNCTION one() RETURNS INT DETERMINISTIC RETURN 1")
+    return name
+
+
+@contextmanager
+def not_parked(stage: Stage, keyspace: str) -> Iterator[None]:
+    """Keeps the old copy under its own names: the agent leaves it alone while somebody has a lock in its schema."""
+    with stage.cluster.admin(stage.cluster.primary(MAIN)) as holder:
+        holder.run("BEGIN", f"SELECT {keyspace}.one()")
+        yield
+
+
+def outcomes(reads: dict[str, Callable[[], object]]) -> dict[str, str]:
+    """Runs the reads at the same time, because each may wait for the router's time limit."""
+    with ThreadPoolExecutor(len(reads)) as pool:
+        running = {name: pool.submit(it) for name, it in reads.items()}
+        return {name: str(it.exception() or f"it has read {it.result()}") for name, it in running.items()}
+
+
 @scenario(150)
 def the_old_copy_cannot_be_read(stage: Stage) -> None:
     cluster, name, front, cases = stage.cluster, stock(stage), stock(stage), Cases()
@@ -60,7 +88,7 @@ def the_old_copy_cannot_be_read(stage: Stage) -> None:
         until("the old copy is parked", lambda: old.value(f"SHOW TABLES FROM {name}") != "item")
         with cases.case("dynamic SQL"), fails("1146"):
             session.run(f"CALL run('SELECT n FROM {name}.item')")
-        with cases.case("a router that is cut off"), fails("1146"):
+        with cases.case("a router that is cut off"), fails("connect to another router"):
             late.run("SELECT n FROM item")
         with cases.case("a dump through it"):
             equal(dump(stage, name, port), None, "the dump")
@@ -71,6 +99,103 @@ def the_old_copy_cannot_be_read(stage: Stage) -> None:
         stage.application(name).run("SELECT * FROM nothing")
     move.finish("complete")
     cases.finish()
+
+
+def entrances(connect: Callable[[], Session], keyspace: str) -> dict[str, Callable[[], object]]:
+    """The ways in which a read reaches a router, each in a session of its own."""
+    read = f"SELECT n FROM {keyspace}.item WHERE id = 1"
+    text, several, binary, named = (connect() for _ in range(4))
+    named.run(f"PREPARE s FROM '{read}'")
+    return {
+        "text": lambda: text.value(read),
+        "several statements": lambda: several.value(f"{read}; DO 0"),
+        "the binary protocol": prepared(binary, read),
+        "EXECUTE": lambda: named.value("EXECUTE s"),
+    }
+
+
+def prepared(session: Session, sql: str) -> Callable[[], object]:
+    """PyMySQL has no prepared statements, so this reads the packets of a query for one INT itself."""
+    connection = session.connection
+    connection._execute_command(COMMAND.COM_STMT_PREPARE, sql)
+    statement, *_ = (connection._read_packet().get_all_data()[1:5] for _ in range(3))
+
+    def execute() -> int:
+        connection._execute_command(COMMAND.COM_STMT_EXECUTE, statement + struct.pack("<BI", 0, 1))
+        packets = [connection._read_packet().get_all_data() for _ in range(5)]
+        return int.from_bytes(packets[3][2:], "little")
+
+    return execute
+
+
+@scenario(162)
+def a_router_that_misses_the_switch_reads_no_old_copy(stage: Stage) -> None:
+    cluster, name, front, cases = stage.cluster, stock_with_function(stage), stock(stage), Cases()
+    with cut_off_router(cluster, Consumer(stage, front, "*").user.split("|")[0]) as port:
+
+        def late(database: str) -> Session:
+            login = {"user": USER, "password": cluster.password, "client_flag": CLIENT.MULTI_STATEMENTS}
+            return stage.enter_context(Session(host=HOST, port=port, database=database, **login))
+
+        short, at_replica, neighbour = late(name), late(f"{name}@replica"), late(front)
+        reads = {"the short path": lambda: short.value("SELECT n FROM item WHERE id = 1")}
+        for database in (name, front):
+            reads |= {f"{way} in {database}": it for way, it in entrances(partial(late, database), name).items()}
+        for way, read in reads.items():
+            equal([read() for _ in range(3)], [5] * 3, f"the row before the move, by {way}")
+        until("the replica has the row", lambda: at_replica.rows("SELECT n FROM item"))
+        move = stage.move(name, SECOND, COPY)
+        move.wait("ready")
+        with not_parked(stage, name):
+            move.do("switch", "--no-wait")
+            until("it has switched", lambda: move.show()["switched"])
+            stage.application(name).run("UPDATE item SET n = 6")
+            reads["a replica"] = lambda: until("the read fails", lambda: not at_replica.rows("SELECT n FROM item"))
+            for way, outcome in outcomes(reads).items():
+                with cases.case(way):
+                    expect(re.search("connect to another router|9003|1243", outcome) is not None, outcome)
+        equal(neighbour.value("SELECT n FROM item"), 5, "the row of a keyspace that has stayed")
+    move.finish("complete")
+    cases.finish()
+
+
+@scenario(162)
+def a_prepared_text_of_another_keyspace_reads_no_old_copy(stage: Stage) -> None:
+    name, session = stock_with_function(stage), stage.application(stock(stage))
+    session.run(f"PREPARE s FROM 'SELECT n FROM {name}.item'")
+    move = stage.move(name, SECOND, COPY)
+    move.wait("ready")
+    with not_parked(stage, name):
+        move.do("switch", "--no-wait")
+        until("it has switched", lambda: move.show()["switched"])
+        stage.application(name).run("UPDATE item SET n = 6")
+        with fails("9003"):
+            session.run("EXECUTE s")
+    move.finish("complete")
+
+
+@scenario(162)
+def a_transaction_waits_for_closed_shards(stage: Stage) -> None:
+    """The router may be the last to hear that the switch is decided, so their copy may be the old one by now."""
+    name, front = stock(stage), stock(stage)
+    move, session, old = stage.move(name, SECOND, COPY), stage.application(front), stage.admin()
+    move.wait("ready")
+    session.run("BEGIN", "SELECT * FROM item")
+    options = f"SELECT options FROM information_schema.schemata_extensions WHERE schema_name = '{name}'"
+    waiting = "Waiting for a workflow to switch"
+    with ThreadPoolExecutor() as pool:
+        with stage.cluster.admin(stage.cluster.primary(SECOND)) as blocker:
+            blocker.run(f"LOCK TABLES `{move.control}`.move READ")
+            move.do("switch", "--no-wait")
+            until("the shards are closed", lambda: old.value(options))
+            read, watcher = pool.submit(session.value, f"SELECT n FROM {name}.item"), stage.application(front)
+            until("the read waits or ends", lambda: read.done() or waiting in str(watcher.rows("SHOW PROCESSLIST")))
+            expect(not read.done(), "the transaction has read the closed shards")
+        with suppress(Exception):
+            read.result()
+    session.run("ROLLBACK")
+    move.wait("switched")
+    move.finish("complete")
 
 
 @scenario(150)

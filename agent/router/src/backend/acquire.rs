@@ -9,6 +9,8 @@ use vt_sql::Traits;
 use vt_wire::error_code::{self, ErrorCode};
 
 use super::attempt::endpoint_text;
+use super::fence::Sending;
+use super::moving::{SwitchWait, wait_for_shards};
 use super::reads::{awaited, has_own_writes, may_go_to_primary};
 use super::relay::given_up;
 use super::retry::{Retries, must_slow_down, slow_down, wait};
@@ -31,9 +33,13 @@ pub async fn acquire(
     retries: &mut Retries,
 ) -> Result<Lease, RouterError> {
     if worker.topology.has_holds() {
-        Box::pin(super::moving::wait_for_shards(worker, state, request)).await?;
+        Box::pin(wait_for_shards(worker, state, request)).await?;
     }
-    let lease = pin!(find(worker, state, request, retries)).await?;
+    let mut lease = pin!(find(worker, state, request, retries)).await?;
+    // Only now, because a new connection may have told of a switch.
+    if worker.topology.has_holds() {
+        lease = Box::pin(pass_fence(worker, state, (request, retries), lease)).await?;
+    }
     if let Some(usage) = &lease.place.bucket.limit.usage {
         state.work.admit(&usage.ended);
     }
@@ -46,6 +52,29 @@ pub async fn acquire(
         return Err(RouterError::DiagnosticsLost);
     }
     Ok(lease)
+}
+
+/// Returns the lease, or a later one, once the request cannot reach the old copy of moved shards.
+async fn pass_fence(
+    worker: &Worker,
+    state: &mut State,
+    (request, retries): (&Request, &mut Retries),
+    mut lease: Lease,
+) -> Result<Lease, RouterError> {
+    let mut wait = SwitchWait::new(worker);
+    loop {
+        let sending = Sending {
+            state,
+            request,
+            place: &lease.place,
+        };
+        let Some(obstacle) = sending.obstacle(worker).await.transpose() else {
+            return Ok(lease);
+        };
+        keep_if_whole(worker, state, lease.connection, lease.place);
+        obstacle?.wait(worker, state, &mut wait).await?;
+        lease = find(worker, state, request, retries).await?;
+    }
 }
 
 async fn find(

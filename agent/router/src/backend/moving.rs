@@ -1,46 +1,93 @@
 //! Holds the requests for shards that are switching to another replica set. Requests for other shards pass.
 //!
-//! This only saves clients from errors and waits: MySQL itself refuses writes that reach the wrong server.
+//! This only saves clients from errors and waits: MySQL refuses writes that reach the wrong server, and `fence` the reads.
 
+use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until};
 use vt_proto::routing::{KeyspaceRoute, RoutingSnapshot};
 
+use super::hold::HoldPlace;
 use super::{Request, Worker};
 use crate::catalog::is_sharded;
 use crate::error::{RouterError, WorkflowError};
 use crate::state::State;
 
-/// The keyspace with moving shards that a planned request may use. For a sharded keyspace, the SQL is searched for the
-/// shards' schemas, because the request's default schema is the same for all shards of a replica set.
+/// Whether a planned request may use these schemas of the keyspace. For a sharded keyspace, the SQL is searched for
+/// them, because the request's default schema is the same for all shards of a replica set.
+pub(super) fn uses_schemas(
+    request: &Request,
+    keyspace: &KeyspaceRoute,
+    schemas: &[String],
+) -> bool {
+    request.target.as_ref().is_some_and(|target| {
+        let is_target = |schema: &str| !is_sharded(keyspace) && *schema == *target.schema;
+        schemas.iter().any(|it| request.names(it) || is_target(it))
+    })
+}
+
 fn moving_keyspace<'a>(
     snapshot: &'a RoutingSnapshot,
     request: &Request,
 ) -> Option<&'a KeyspaceRoute> {
-    let target = request.target.as_ref()?;
-    let names = |name: &str| {
-        request
-            .wire
-            .windows(name.len())
-            .any(|it| it == name.as_bytes())
-    };
     let mut all = snapshot.keyspaces.iter().map(|it| &**it);
     all.find(|keyspace| {
-        keyspace.moving().is_some_and(|it| {
-            let is_target = |schema: &str| !is_sharded(keyspace) && *schema == *target.schema;
-            it.moving_schemas
-                .iter()
-                .any(|it| names(it) || is_target(it))
-        })
+        let moving = keyspace.moving();
+        moving.is_some_and(|it| uses_schemas(request, keyspace, &it.moving_schemas))
     })
 }
 
+/// One statement's wait for a workflow's switch. It has one time limit, however often the routing changes meanwhile.
+pub struct SwitchWait {
+    changes: watch::Receiver<u64>,
+    place: Option<HoldPlace>,
+}
+
+impl SwitchWait {
+    /// Call it before looking at the routing, so that no change is missed.
+    #[must_use]
+    pub fn new(worker: &Worker) -> Self {
+        Self {
+            changes: worker.topology.subscribe(),
+            place: None,
+        }
+    }
+
+    /// Waits for the next change of routing. `length` is that of the request, which is kept in memory meanwhile.
+    pub async fn for_news(
+        &mut self,
+        worker: &Worker,
+        state: &State,
+        keyspace: &str,
+        length: usize,
+    ) -> Result<(), RouterError> {
+        let place = match &mut self.place {
+            Some(place) => place,
+            none => none.insert(worker.hold.enter(keyspace, length)?),
+        };
+        state.process.set_state("Waiting for a workflow to switch");
+        let since = Instant::now();
+        let outcome = tokio::select! {
+            _ = self.changes.changed() => Ok(()),
+            () = state.process.interrupted() => Err(RouterError::Interrupted),
+            () = sleep_until(place.deadline()) => Err(WorkflowError::SwitchTooLong {
+                keyspace: keyspace.to_owned(),
+                waited_ms: place.time_limit().as_millis() as u64,
+            }.into()),
+        };
+        state.process.set_state("");
+        let waited = since.elapsed().as_secs_f64();
+        worker.metrics.held_seconds.inc_by(waited);
+        outcome
+    }
+}
+
 /// Fails with `RoutingChanged` if the shards have moved since the statement was planned.
-pub async fn wait_for_shards(
+pub(super) async fn wait_for_shards(
     worker: &Worker,
     state: &State,
     request: &Request,
 ) -> Result<(), RouterError> {
-    let (mut changes, mut place) = (worker.topology.subscribe(), None);
+    let mut wait = SwitchWait::new(worker);
     // A transaction that already uses the moving shards is not held: the workflow's switch waits for it to end.
     while !state.common.uses_moving_shards.get() {
         let snapshot = worker.topology.load();
@@ -55,30 +102,8 @@ pub async fn wait_for_shards(
             state.common.uses_moving_shards.set(true);
             break;
         }
-        let place = match &mut place {
-            Some(place) => place,
-            none => none.insert(
-                worker
-                    .hold
-                    .enter(keyspace.name.as_str(), request.wire.len())?,
-            ),
-        };
-        state.process.set_state("Waiting for a workflow to switch");
-        let since = Instant::now();
-        let outcome = tokio::select! {
-            _ = changes.changed() => Ok(()),
-            () = state.process.interrupted() => Err(RouterError::Interrupted),
-            () = sleep_until(place.deadline()) => Err(WorkflowError::SwitchTooLong {
-                keyspace: keyspace.name.to_string(),
-                waited_ms: place.time_limit().as_millis() as u64,
-            }.into()),
-        };
-        state.process.set_state("");
-        worker
-            .metrics
-            .held_seconds
-            .inc_by(since.elapsed().as_secs_f64());
-        outcome?;
+        let (name, length) = (keyspace.name.as_str(), request.wire.len());
+        wait.for_news(worker, state, name, length).await?;
     }
     Ok(())
 }

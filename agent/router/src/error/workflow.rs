@@ -19,6 +19,10 @@ pub enum WorkflowError {
     )]
     SwitchTooLong { keyspace: String, waited_ms: u64 },
     #[error(
+        "vitrail: keyspace {0} may have moved to other servers, and this router cannot learn that from a coordinator; the statement was not sent; connect to another router"
+    )]
+    OutdatedRouter(String),
+    #[error(
         "vitrail: workflow {0} is copying these tables, so they cannot be changed; complete or cancel it first with `vtctl workflow`"
     )]
     InWorkflow(String),
@@ -37,7 +41,7 @@ impl WorkflowError {
         match self {
             Self::SwitchedInStatement(_) => TABLE_DEFINITION_CHANGED,
             Self::SwitchedInTransaction(_) => DEADLOCK,
-            Self::SwitchTooLong { .. } => NO_PRIMARY,
+            Self::SwitchTooLong { .. } | Self::OutdatedRouter(_) => NO_PRIMARY,
             Self::InWorkflow(_) | Self::NothingToRehearse(_) => error_code::NOT_SUPPORTED_YET,
             Self::Refused(_) | Self::TooManyRecorders(_) => error_code::UNKNOWN_ERROR,
         }

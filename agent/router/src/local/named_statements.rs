@@ -102,6 +102,7 @@ impl NamedStatements<'_, '_> {
         };
         let inner = analyse(&text, &self.executor.state.common.lex)?;
         self.keep_digest(&name, &text);
+        self.keep_keyspaces(&inner);
         let catalog = self.executor.catalog_for(&inner);
         let catalog = catalog.or_else(|| self.executor.catalog_for(analysis));
         let is_watched = inner.first.kind == Kind::Ddl
@@ -155,6 +156,20 @@ impl NamedStatements<'_, '_> {
         if name.len() <= STATEMENT_BYTES_MIN {
             state.named_digests.insert(name.to_vec(), digest);
         }
+    }
+
+    /// Lets EXECUTE follow a move of the keyspaces, which its own text does not name.
+    fn keep_keyspaces(&mut self, prepared: &Analysis) {
+        let (routing, state) = (
+            self.executor.worker.topology.load(),
+            &mut *self.executor.state,
+        );
+        let named = prepared.schemas.iter().cloned();
+        let used = named.chain([state.database_name().to_owned()]);
+        state.prepared_keyspaces.extend(used);
+        state
+            .prepared_keyspaces
+            .retain(|it| routing.keyspace(it).is_some());
     }
 
     /// The statement's SQL with each `?` replaced by the value of a variable in `using`.

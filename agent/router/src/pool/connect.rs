@@ -13,6 +13,7 @@ use socket2::{SockRef, TcpKeepalive};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
+use vt_proto::layouts::{ROUTER_ATTRIBUTE, RouterTag};
 use vt_proto::topology::Endpoint;
 use vt_tls::dial::explain;
 use vt_wire::Capabilities;
@@ -26,15 +27,19 @@ use super::bucket::Login;
 use super::connection::{
     CONNECT_TIME_MAX, ConnectError, Connection, Credentials, Entered, OWN_PACKET_LENGTH_MAX,
 };
+use super::fence::read_layouts;
 use super::limit::Slot;
 use super::local_server::{LocalServer, check_account};
 use crate::net::polled::Polled;
 use crate::net::server_tls::{ServerTls, stays_on_host};
 use crate::net::socket::{Channel, Socket};
+use crate::topology::Topology;
 
 /// TCP keepalive: a server whose host has vanished is detected after this time and a few probes. Nothing else might end
 /// the wait for its response.
 const KEEPALIVE_TIME: Duration = Duration::from_secs(60);
+/// Any collation that every server has.
+const COLLATION: u8 = 45;
 
 /// The parameters of a new connection.
 #[derive(Debug, Clone)]
@@ -44,14 +49,31 @@ pub struct ConnectOptions {
     pub capabilities: Capabilities,
     pub collation: u8,
     pub schema: Option<Rc<str>>,
+    /// Statements of sessions may run on it, so the router must first know of the server's switches.
+    pub is_for_sessions: bool,
 }
 
-/// The credentials and TLS mode with which the router logs in to servers.
+impl ConnectOptions {
+    /// For a connection outside the pool, which only runs the router's own commands.
+    pub(super) fn own(endpoint: &Endpoint, login: Option<Login>) -> Self {
+        Self {
+            endpoint: endpoint.clone(),
+            login,
+            capabilities: Capabilities::NONE,
+            collation: COLLATION,
+            schema: None,
+            is_for_sessions: false,
+        }
+    }
+}
+
+/// The credentials and TLS mode with which the router logs in to servers, and the routing that it tells them of.
 #[derive(Debug, Clone)]
 pub struct Access {
     pub credentials: Credentials,
     pub tls: ServerTls,
     pub local: Option<LocalServer>,
+    pub topology: Topology,
 }
 
 /// Opens a connection and logs in, within [`CONNECT_TIME_MAX`].
@@ -64,15 +86,28 @@ pub async fn connect(
     let opening = Box::pin(async {
         let limit = Rc::clone(slot.limit());
         let _turn = limit.opening.acquire().await;
-        open(&options, access, slot).await
+        let (topology, fence) = (&access.topology, access.topology.fence());
+        // In this order, a switch that the tag misses finds the server in use, and is confirmed there.
+        let in_use = options
+            .is_for_sessions
+            .then(|| fence.use_server(&options.endpoint));
+        let tagged = (&options, fence.tag(&topology.load()));
+        let mut connection = open(tagged, access, slot).await?;
+        if in_use.is_some() {
+            read_layouts(&mut connection, topology).await?;
+        }
+        connection.in_use = in_use;
+        Ok(connection)
     });
     let opened = timeout(CONNECT_TIME_MAX, opening).await;
     opened.unwrap_or(Err(ConnectError::TimedOut))
 }
 
+type Tagged<'a> = (&'a ConnectOptions, RouterTag);
+
 /// Tries the Unix socket of the local server first. Whatever fails there is tried over TCP, which gives the error.
 async fn open(
-    options: &ConnectOptions,
+    (options, tag): Tagged<'_>,
     access: &Access,
     mut slot: Slot,
 ) -> Result<Box<Connection>, ConnectError> {
@@ -85,7 +120,7 @@ async fn open(
     if let Some(local) = &access.local
         && local.is_for(&options.endpoint, &credentials.user)
         && let Ok(socket) = local.open().await
-        && let Ok(entered) = log_in(options, credentials, socket, Transport::Unix).await
+        && let Ok(entered) = log_in((options, tag), credentials, socket, Transport::Unix).await
     {
         let mut connection = with(entered, slot);
         if check_account(&mut connection).await.is_ok() {
@@ -93,7 +128,7 @@ async fn open(
         }
         slot = connection.slot;
     }
-    let entered = enter(options, credentials, &access.tls).await?;
+    let entered = enter((options, tag), credentials, &access.tls).await?;
     Ok(with(entered, slot))
 }
 
@@ -105,7 +140,7 @@ enum Transport {
 }
 
 async fn enter(
-    options: &ConnectOptions,
+    options: Tagged<'_>,
     credentials: &Credentials,
     tls: &ServerTls,
 ) -> Result<Entered, ConnectError> {
@@ -120,12 +155,12 @@ async fn enter(
 }
 
 async fn over_tcp(
-    options: &ConnectOptions,
+    options: Tagged<'_>,
     credentials: &Credentials,
     tls: &ServerTls,
     insists: bool,
 ) -> Result<Entered, ConnectError> {
-    let Endpoint { host, port } = &options.endpoint;
+    let Endpoint { host, port } = &options.0.endpoint;
     let stream = TcpStream::connect((host.as_str(), *port)).await?;
     stream.set_nodelay(true)?;
     SockRef::from(&stream).set_tcp_keepalive(&TcpKeepalive::new().with_time(KEEPALIVE_TIME))?;
@@ -142,7 +177,7 @@ async fn over_tcp(
 }
 
 async fn log_in(
-    options: &ConnectOptions,
+    (options, tag): Tagged<'_>,
     credentials: &Credentials,
     socket: Polled,
     transport: Transport,
@@ -155,7 +190,7 @@ async fn log_in(
     let greeting = Greeting::parse(&payload)?;
     let login = PasswordLogin::new(credentials.password.expose().as_bytes(), greeting.nonce);
     let is_private = !matches!(transport, Transport::Tcp);
-    let mut response = response_to(&greeting, options, credentials, &login);
+    let mut response = response_to(&greeting, (options, tag), credentials, &login);
     let mut sequence = 1;
     if let Transport::Tls(tls) = transport {
         if !greeting.capabilities.contains(Capabilities::SSL) {
@@ -177,7 +212,7 @@ async fn log_in(
 
 fn response_to(
     greeting: &Greeting,
-    options: &ConnectOptions,
+    (options, tag): Tagged<'_>,
     credentials: &Credentials,
     login: &PasswordLogin<'_>,
 ) -> HandshakeResponse {
@@ -188,6 +223,7 @@ fn response_to(
         | Capabilities::PLUGIN_AUTH_LENENC_CLIENT_DATA
         | Capabilities::SESSION_TRACK
         | Capabilities::TRANSACTIONS
+        | Capabilities::CONNECT_ATTRS
         | Capabilities::LONG_FLAG;
     if options.schema.is_some() {
         wanted = wanted | Capabilities::CONNECT_WITH_DB;
@@ -201,7 +237,7 @@ fn response_to(
         auth_response: login.proof(&greeting.auth_plugin).unwrap_or_default(),
         database: schema.as_bytes().to_vec(),
         auth_plugin: greeting.auth_plugin.clone(),
-        attributes: Vec::new(),
+        attributes: vec![(ROUTER_ATTRIBUTE.into(), tag.to_string().into())],
         zstd_level: 0,
     }
 }
@@ -362,22 +398,17 @@ mod tests {
         packet(0, &greeting.encode())
     }
 
-    const COLLATION: u8 = 45;
     const OK: &[u8] = &[0, 0, 0, 2, 0, 0, 0];
 
     /// Logs in to a mock server that sends `first`, waits for the client's response, and then sends `then`.
     async fn enter(first: Vec<u8>, then: Vec<u8>) -> Result<(), ConnectError> {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let options = ConnectOptions {
-            endpoint: Endpoint {
-                host: "127.0.0.1".to_owned(),
-                port: listener.local_addr().unwrap().port(),
-            },
-            login: None,
-            capabilities: Capabilities::NONE,
-            collation: COLLATION,
-            schema: None,
+        let endpoint = Endpoint {
+            host: "127.0.0.1".to_owned(),
+            port: listener.local_addr().unwrap().port(),
         };
+        let options = ConnectOptions::own(&endpoint, None);
+        let tag = RouterTag::parse("1@1").unwrap();
         let credentials = Credentials {
             user: "router".to_owned(),
             password: "secret".into(),
@@ -397,7 +428,7 @@ mod tests {
             socket
         };
         let (_socket, entered) = tokio::join!(serving, async {
-            over_tcp(&options, &credentials, &ServerTls::Off, false)
+            over_tcp((&options, tag), &credentials, &ServerTls::Off, false)
                 .await
                 .map(|_| ())
         });

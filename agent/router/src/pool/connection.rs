@@ -11,7 +11,10 @@ use thiserror::Error;
 use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
+use vt_wire::command::encode_query;
 use vt_wire::error_code::{self, ErrorCode};
+use vt_wire::packet::put_packet;
+use vt_wire::result_set::TextResult;
 use vt_wire::scanner::{Answer, Event, ResponseScanner, Summary};
 use vt_wire::{Capabilities, Malformed};
 
@@ -22,6 +25,7 @@ use super::prepared::Statements;
 use super::settings::Settings;
 use crate::net::socket::Channel;
 use crate::overload::usage::Seat;
+use crate::topology::InUse;
 
 /// The timeout for connecting and logging in. A slower server is treated as unreachable.
 pub const CONNECT_TIME_MAX: Duration = Duration::from_secs(3);
@@ -107,6 +111,7 @@ pub struct Connection {
     /// The task that is killing its statement over another connection. Nothing may be sent until that finishes, or the
     /// KILL could hit the new command.
     pub killing: Option<Interrupt>,
+    pub(super) in_use: Option<InUse>,
 }
 
 /// The task that interrupts a statement. It sends no further KILL once this is dropped.
@@ -171,6 +176,7 @@ impl Connection {
             share: None,
             seat: None,
             killing: None,
+            in_use: None,
         })
     }
 
@@ -190,6 +196,26 @@ impl Connection {
         }
         self.is_busy = false;
         Ok(own)
+    }
+
+    /// Runs a query whose answer is short, and returns its rows as text. NULL becomes an empty string.
+    pub(super) async fn rows(&mut self, sql: &str) -> Result<Vec<Vec<String>>, ConnectError> {
+        let mut wire = Vec::new();
+        put_packet(
+            &mut wire,
+            0,
+            &encode_query(sql.as_bytes(), self.capabilities),
+        );
+        let answer = self.exchange(&wire, &[Answer::Results]).await?.remove(0);
+        if let Some((code, message)) = answer.error {
+            return Err(ConnectError::Refused { code, message });
+        }
+        let text = |it: Option<Vec<u8>>| String::from_utf8_lossy(&it.unwrap_or_default()).into();
+        let rows = TextResult::parse(&answer.wire, self.capabilities)?.rows;
+        let rows = rows
+            .into_iter()
+            .map(|it| it.into_iter().map(text).collect());
+        Ok(rows.collect())
     }
 
     pub async fn read_own_answer(&mut self, answer: Answer) -> Result<OwnAnswer, ConnectError> {

@@ -9,7 +9,6 @@ use std::time::Duration;
 use tokio::sync::oneshot;
 use tokio::time::{sleep, timeout};
 use vt_proto::topology::Endpoint;
-use vt_wire::Capabilities;
 use vt_wire::command::{CommandByte, encode};
 use vt_wire::packet::put_packet;
 use vt_wire::scanner::Answer;
@@ -31,8 +30,6 @@ const PAUSE: Duration = Duration::from_millis(10);
 const TRIES_MAX: u32 = 6;
 /// How long an interrupted statement may go on before it is killed again. It doubles each time.
 const REPEAT_PAUSE: Duration = Duration::from_millis(250);
-/// Any collation that every server has.
-const COLLATION: u8 = 45;
 
 /// Identifies a connection to kill a statement on: its server, connection id and login.
 #[derive(Debug, Clone)]
@@ -139,13 +136,7 @@ impl Pool {
                 None => self.kills.wait(Line::Back).turn().await,
             }
         };
-        let options = ConnectOptions {
-            endpoint: running.endpoint.clone(),
-            login: running.login.clone(),
-            capabilities: Capabilities::NONE,
-            collation: COLLATION,
-            schema: None,
-        };
+        let options = ConnectOptions::own(&running.endpoint, running.login.clone());
         connect(options, &self.access, slot).await
     }
 

@@ -4,10 +4,6 @@ use std::path::PathBuf;
 
 use tokio::net::UnixStream;
 use vt_proto::topology::Endpoint;
-use vt_wire::command::encode_query;
-use vt_wire::packet::put_packet;
-use vt_wire::result_set::TextResult;
-use vt_wire::scanner::Answer;
 
 use super::connection::{ConnectError, Connection};
 use crate::net::polled::Polled;
@@ -35,13 +31,9 @@ impl LocalServer {
 /// Checks that the connection has the account for any host, as it would over TCP. At the socket, MySQL prefers an
 /// account of the same name for `localhost`, which may have other privileges and need no password.
 pub(super) async fn check_account(connection: &mut Connection) -> Result<(), ConnectError> {
-    let sql = b"SELECT CAST(CURRENT_USER() AS BINARY) LIMIT 1";
-    let (mut wire, capabilities) = (Vec::new(), connection.capabilities);
-    put_packet(&mut wire, 0, &encode_query(sql, capabilities));
-    let answers = connection.exchange(&wire, &[Answer::Results]).await?;
-    let rows = TextResult::parse(&answers[0].wire, capabilities)?.rows;
-    match rows.concat().pop().flatten() {
-        Some(account) if account.ends_with(b"@%") => Ok(()),
+    let sql = "SELECT CAST(CURRENT_USER() AS BINARY) LIMIT 1";
+    match connection.rows(sql).await?.concat().pop() {
+        Some(account) if account.ends_with("@%") => Ok(()),
         _ => Err(ConnectError::Protocol(
             "an account for localhost has the same name",
         )),

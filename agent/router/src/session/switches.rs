@@ -8,7 +8,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::time::{Instant, sleep_until, timeout};
+use tokio::time::timeout;
 use vt_proto::routing::{KeyspaceRoute, RoutingSnapshot};
 use vt_wire::command::Command;
 use vt_wire::error_code::{NO_SUCH_TABLE, TOO_BIG_SELECT};
@@ -17,7 +17,9 @@ use vt_wire::packet::put_packet;
 use self::altered::Altered;
 use self::moves::LeftBehind;
 use crate::analysis::{Analysis, analyse};
+use crate::backend::fence::Obstacle;
 use crate::backend::layout::{has_switched, mentions, replan_for};
+use crate::backend::moving::SwitchWait;
 use crate::backend::{Failure, Target, Worker};
 use crate::catalog::is_sharded;
 use crate::error::{RouterError, WorkflowError};
@@ -136,7 +138,11 @@ impl SwitchFollower<'_> {
         }
         self.end_if_in_the_way();
         self.check_transaction(&self.worker.topology.load())?;
-        self.wait_for_switch().await
+        let mut wait = SwitchWait::new(self.worker);
+        while let Some(obstacle) = Obstacle::outdated(self.worker, |it| self.uses(it)) {
+            obstacle.wait(self.worker, self.state, &mut wait).await?;
+        }
+        self.wait_for_switch(wait).await
     }
 
     /// The routing snapshot in which the session's user was last looked up.
@@ -175,7 +181,9 @@ impl SwitchFollower<'_> {
     pub(super) fn concerns(&self, keyspace: &KeyspaceRoute) -> bool {
         match self.command {
             Command::Query(sql) | Command::StmtPrepare(sql) | Command::FieldList(sql) => {
-                let is_named = is_in(self.state.database(), keyspace) || mentions(sql, keyspace);
+                let is_named = is_in(self.state.database(), keyspace)
+                    || mentions(sql, keyspace)
+                    || self.executes_in(keyspace);
                 let only_ends =
                     |it: Analysis| it.ends_transaction.is_some() && it.first.rest.is_none();
                 is_named && !analyse(sql, &self.state.common.lex).is_ok_and(only_ends)
@@ -191,8 +199,18 @@ impl SwitchFollower<'_> {
     /// Whether the command uses the keyspace. Stricter than [`Self::concerns`], as a match may end a transaction.
     pub(super) fn uses(&self, keyspace: &KeyspaceRoute) -> bool {
         let is_elsewhere = !is_in(self.state.database(), keyspace)
+            && !self.executes_in(keyspace)
             && matches!(self.command, Command::Query(sql) if !self.has_word(sql, keyspace.name.as_str()));
         !is_elsewhere && self.concerns(keyspace)
+    }
+
+    /// Whether the command has an EXECUTE, and the session has prepared a statement for the keyspace.
+    fn executes_in(&self, keyspace: &KeyspaceRoute) -> bool {
+        let is_execute = |it: vt_sql::Statement| matches!(it.kind, vt_sql::Kind::Execute { .. });
+        self.state
+            .prepared_keyspaces
+            .contains(keyspace.name.as_str())
+            && matches!(self.command, Command::Query(sql) if vt_sql::statements(sql, &self.state.common.lex).any(is_execute))
     }
 
     /// Whether the SQL has `name` as a whole identifier, outside of strings. Any SQL with PREPARE counts as a match.
@@ -220,7 +238,7 @@ impl SwitchFollower<'_> {
 
     /// Waits for a workflow's switch. A transaction on a primary does not wait (the switch waits for it) unless it
     /// found its tables missing. A transaction on a replica waits, or it could read the new tables too early.
-    async fn wait_for_switch(&mut self) -> Result<(), RouterError> {
+    async fn wait_for_switch(&mut self, mut wait: SwitchWait) -> Result<(), RouterError> {
         if self.state.is_in_transaction()
             && self.known.replans == 0
             && !self.is_at_replica()
@@ -228,47 +246,22 @@ impl SwitchFollower<'_> {
         {
             return Ok(());
         }
-        let (mut changes, mut place, since) =
-            (self.worker.topology.subscribe(), None, Instant::now());
+        let mut changes = self.worker.topology.subscribe();
         if self.may_lack_news() {
             let _ = timeout(NEWS_TIME_MAX, changes.changed()).await;
         }
-        let outcome = loop {
+        loop {
             let snapshot = self.worker.topology.load();
             let Some(held) = snapshot.keyspaces.iter().find(|it| {
                 (it.is_held()
                     || self.known.replans > 0 && (it.is_in_doubt() || it.is_handing_over()))
                     && self.concerns(it)
             }) else {
-                break Ok(());
+                return Ok(());
             };
-            let place = match &mut place {
-                Some(place) => place,
-                none => match self.worker.hold.enter(held.name.as_str(), 0) {
-                    Ok(place) => none.insert(place),
-                    Err(error) => break Err(error),
-                },
-            };
-            self.state
-                .process
-                .set_state("Waiting for a workflow to switch");
-            tokio::select! {
-                _ = changes.changed() => {}
-                () = self.state.process.interrupted() => break Err(RouterError::Interrupted),
-                () = sleep_until(place.deadline()) => break Err(WorkflowError::SwitchTooLong {
-                    keyspace: held.name.to_string(),
-                    waited_ms: place.time_limit().as_millis() as u64,
-                }.into()),
-            }
-        };
-        if place.is_some() {
-            self.state.process.set_state("");
-            self.worker
-                .metrics
-                .held_seconds
-                .inc_by(since.elapsed().as_secs_f64());
+            wait.for_news(self.worker, self.state, held.name.as_str(), 0)
+                .await?;
         }
-        outcome
     }
 
     fn is_at_replica(&self) -> bool {

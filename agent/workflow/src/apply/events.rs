@@ -4,6 +4,7 @@
 mod check;
 mod control;
 mod copy;
+mod fence;
 mod follower;
 mod giver;
 pub mod job;

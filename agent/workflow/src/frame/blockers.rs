@@ -29,11 +29,7 @@ pub fn blockers_query(schemas: &[String], condition: &str) -> String {
 
 pub async fn kill(helper: &mut Session, blockers: &[[String; 3]]) {
     for [connection, user, _] in blockers {
-        tracing::warn!(
-            connection,
-            user,
-            "killing a session that blocks a forced switch"
-        );
+        tracing::warn!(connection, user, "killing a session that blocks a switch");
         // An error is ignored: the connection may have ended already.
         let _ = helper.run(&format!("KILL {connection}")).await;
     }

@@ -7,7 +7,7 @@ use vt_proto::{
     ids::{ReplicaSetName, TabletAlias},
     topology::{AuditEvent, Phase as SetPhase, ReplicaSet},
     wire::{WorkflowOrder, WorkflowOrders},
-    workflow::Workflow,
+    workflow::{Phase, Workflow},
 };
 
 use super::kinds;
@@ -82,6 +82,11 @@ pub fn order(state: &State, workflow: &Workflow, set: &ReplicaSetName) -> Workfl
         replica_set: set.to_string(),
         vschema: vschema_of(workflow, true),
         vschema_before: vschema_of(workflow, false),
+        attempt: match workflow.phase {
+            Phase::Switching => state.revision_of(&RecordKey::Workflow(workflow.id)).0,
+            _ => 0,
+        },
+        cluster_id: state.cluster_id.clone(),
     }
 }
 

@@ -9,6 +9,7 @@ use vt_proto::wire::WorkflowStep as Step;
 
 use super::{
     control::{Control, SETTINGS},
+    fence::not_confirmed_by,
     job::{Job, MoveKind},
     parking,
     verification::verify,
@@ -21,11 +22,13 @@ use crate::frame::{session::Session, state::state_schema};
 /// How many sessions make schemas read-only in parallel. Each schema's statement waits for its own commit.
 const SESSIONS_MAX: usize = 8;
 /// How long to wait before a switch for routers to start holding back statements. They get their order at about the
-/// same time as this primary.
+/// same time as this primary, and those of release 0.4.0 do not confirm it.
 const HOLD_TIME: Duration = Duration::from_millis(10);
 /// How long open transactions get to finish before traffic is switched. A switch that may kill them waits less.
 const DRAIN_TIME: Duration = Duration::from_millis(600);
 const DRAIN_TIME_FORCED: Duration = Duration::from_millis(200);
+/// How long routers get to confirm an attempt.
+const CONFIRM_TIME: Duration = Duration::from_millis(600);
 const DRAIN_POLL: Duration = Duration::from_millis(3);
 
 pub async fn give(process: &mut Process, kind: &impl MoveKind, mut job: Job) -> Result<()> {
@@ -75,7 +78,8 @@ pub async fn give(process: &mut Process, kind: &impl MoveKind, mut job: Job) -> 
 
 /// Closes the shards for writes, or returns a description of the sessions that prevent it.
 ///
-/// It first waits until no session uses them. Otherwise a transaction could hold one shard and find the next closed.
+/// It first waits until all routers know of the attempt, and no session uses the shards. Otherwise a transaction could
+/// hold one shard and find the next closed.
 async fn close(
     kind: &impl MoveKind,
     helper: &mut Session,
@@ -84,7 +88,12 @@ async fn close(
 ) -> Result<Option<String>> {
     let query = blockers_query(&job.schemas, &job.has_table("object_name"));
     let (began, force) = (Instant::now(), job.workflow.force);
-    sleep(HOLD_TIME).await;
+    helper.raise_fence(job).await?;
+    sleep(HOLD_TIME.saturating_sub(began.elapsed())).await;
+    if let Some(failure) = await_routers(helper, job).await? {
+        return Ok(Some(failure));
+    }
+    let began = Instant::now();
     loop {
         let users = helper.texts::<3>(&query).await?;
         if users.is_empty() {
@@ -102,5 +111,26 @@ async fn close(
             Ok(Some(blocked_by(&helper.texts(&query).await?)))
         }
         closed => closed.map(|()| None),
+    }
+}
+
+/// Waits for the routers with connections to confirm the attempt, or describes one that does not.
+///
+/// Ending its connections also ends the transactions of other keyspaces, so a slow router gets a second attempt.
+async fn await_routers(helper: &mut Session, job: &Job) -> Result<Option<String>> {
+    let began = Instant::now();
+    loop {
+        let stragglers = helper.stragglers(job.attempt).await?;
+        match stragglers.first() {
+            None => return Ok(None),
+            Some(_) if began.elapsed() < CONFIRM_TIME => sleep(DRAIN_POLL).await,
+            Some(first) if job.workflow.failed_switches == 0 && !job.workflow.force => {
+                return Ok(Some(not_confirmed_by(first)));
+            }
+            Some(_) => {
+                kill(helper, &stragglers).await;
+                return Ok(None);
+            }
+        }
     }
 }

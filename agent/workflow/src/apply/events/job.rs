@@ -1,6 +1,7 @@
 //! The coordinator's order for a move, converted for the move's steps, and the trait for each kind of move.
 
 use vt_proto::{
+    epoch::Revision,
     gtid::GtidSet,
     moves::{Method, Move},
     wire::{WorkflowCheckResult as Checked, WorkflowOrder, WorkflowReport},
@@ -58,6 +59,9 @@ pub struct Job {
     pub peer_schemas: Vec<String>,
     pub is_giver: bool,
     pub case: NameCase,
+    pub cluster_id: String,
+    /// The revision of the attempt to switch. Zero without one, and from a coordinator of release 0.4.0.
+    pub attempt: Revision,
 }
 
 impl Job {
@@ -88,6 +92,8 @@ impl Job {
             workflow,
             moved,
             case,
+            cluster_id: order.cluster_id.clone(),
+            attempt: Revision(order.attempt),
         })
     }
 

@@ -6,10 +6,9 @@ use std::time::Duration;
 use tokio::time::timeout;
 use vt_planner::sharding::COUNTER_TABLE;
 use vt_proto::moves::{PARKED_PREFIX, parked_name};
-use vt_proto::wire::SwitchVerification;
 use vt_sql::IgnoreCase;
 
-use super::{job::Job, schemas::QUIET_SECONDS, verification::status_at_giver};
+use super::job::Job;
 use crate::error::Result;
 use crate::frame::process::Process;
 use crate::frame::session::Session;
@@ -17,6 +16,9 @@ use crate::plan::table::list;
 
 /// The time that renaming one table takes on an idle machine.
 pub const RENAME_MS: u64 = 7;
+/// The pause before each try to park the old copy. A change stream ends if it meets the parking before its router has
+/// heard of the switch.
+const PARK_PAUSE: Duration = Duration::from_millis(300);
 const NAME_LENGTH_MAX: usize = 64;
 
 /// Lists the names that prevent renaming the tables to hidden names. MySQL also renames auto-named constraints.
@@ -62,23 +64,26 @@ pub async fn rename_ms(session: &mut Session, job: &Job) -> Result<u64> {
 }
 
 /// Waits for the coordinator's next order, and meanwhile hides (renames) the old tables that a switch has left.
-///
-/// Renaming makes them briefly writable, so it first waits to see whether any router has missed the switch.
 pub async fn rest(process: &mut Process, job: &Job, session: &mut Session) -> Result<()> {
     let mut is_parked = job.round() == 0 || job.tables().is_some() || job.workflow.error.is_some();
-    while timeout(
-        Duration::from_secs(QUIET_SECONDS.into()),
-        process.wait_for_order(),
-    )
-    .await
-    .is_err()
-    {
-        // Do not rename the old tables during verification, which reads and reports them by their current names.
-        if !is_parked && status_at_giver(process, job).await? < SwitchVerification::Running {
-            is_parked = park_old_copy(session, job).await?;
+    while !is_parked {
+        if timeout(PARK_PAUSE, process.wait_for_order()).await.is_ok() {
+            return Ok(());
         }
+        is_parked = park_old_copy(session, job).await?;
     }
+    process.wait_for_order().await;
     Ok(())
+}
+
+impl Session {
+    /// The tables of an old copy that still have their names. The sequence counter table keeps its name, because a router
+    /// that could not find it would create new counters.
+    pub async fn unparked_tables(&mut self, schema: &str) -> Result<Vec<String>> {
+        let names = self.all_tables(schema).await?.into_iter().map(|it| it.name);
+        let open = names.filter(|it| !it.starts_with(PARKED_PREFIX) && it != COUNTER_TABLE);
+        Ok(open.collect())
+    }
 }
 
 /// Renames the tables of the move's old copy to hidden names. Returns false if a session is still reading them.
@@ -88,15 +93,7 @@ async fn park_old_copy(session: &mut Session, job: &Job) -> Result<bool> {
         "SELECT COUNT(*) FROM performance_schema.metadata_locks WHERE object_schema IN ({schemas})"
     );
     for schema in &job.schemas {
-        let names = session
-            .all_tables(schema)
-            .await?
-            .into_iter()
-            .map(|it| it.name);
-        // The sequence counter table keeps its name, because a router that could not find it would create new counters.
-        let open = Vec::from_iter(
-            names.filter(|it| !it.starts_with(PARKED_PREFIX) && it != COUNTER_TABLE),
-        );
+        let open = session.unparked_tables(schema).await?;
         if open.is_empty() {
             continue;
         }

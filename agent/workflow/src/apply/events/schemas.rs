@@ -18,7 +18,7 @@ use crate::plan::{
 /// MySQL's ER_SCHEMA_READ_ONLY.
 const SCHEMA_READ_ONLY: u16 = 3989;
 /// How long to watch for failed writes to a move's old copy, which reveal a router that has missed the switch.
-pub const QUIET_SECONDS: u32 = 3;
+const QUIET_SECONDS: u32 = 3;
 
 impl Session {
     /// Lists a schema's base tables, including the router's counter table.

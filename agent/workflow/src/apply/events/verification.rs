@@ -1,7 +1,7 @@
 //! Verifies the switch of a move. The primary that has taken the shards compares its snapshot from the switch with the old
 //! copy, and stores the verdict. The other primary reads it before it drops that copy.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use tokio::time::timeout;
 use vt_proto::wire::{SwitchVerification as Verification, WorkflowInput, WorkflowStep as Step};
@@ -27,6 +27,10 @@ use crate::plan::{
 /// The control table key for the result of the verification.
 const VERDICT: &str = "verdict";
 const PEER_POLL: Duration = Duration::from_millis(300);
+/// The wait for one schema to be parked. After it, the old copy is compared under the names that it has.
+const PARKING_TIME_MAX: Duration = Duration::from_secs(5);
+const PARKING_TIME_PER_TABLE: Duration = Duration::from_millis(50);
+const PARKING_POLL: Duration = Duration::from_millis(50);
 
 impl Control {
     fn verdict(&self) -> Option<Verdict> {
@@ -76,7 +80,7 @@ pub async fn verify(process: &mut Process, job: &Job, control: &mut Control) -> 
     Ok(false)
 }
 
-pub async fn status_at_giver(process: &Process, job: &Job) -> Result<Verification> {
+async fn status_at_giver(process: &Process, job: &Job) -> Result<Verification> {
     let values = read_values(&mut open_source(process, job).await?, job).await?;
     let stored = values.and_then(|it| Verdict::parse(it.get(VERDICT)?));
     Ok(status(stored.as_ref(), &job.round(), true))
@@ -111,6 +115,9 @@ async fn read_snapshot(process: &mut Process, job: &Job, control: &mut Control) 
         open_source(process, job).await?,
         open_source(process, job).await?,
     );
+    if !await_parking(process, job, &mut peer).await? {
+        return Ok(());
+    }
     let flows = flows(job, &mut control.session, &mut peer).await?;
     remote.open_long_snapshot().await?;
     let values = read_values(&mut remote, job).await?;
@@ -150,6 +157,26 @@ async fn read_snapshot(process: &mut Process, job: &Job, control: &mut Control) 
         }
     }
     Ok(())
+}
+
+/// Lets the old copy be parked first, because the comparison would keep it readable under its own names until its end.
+/// Returns false if a new order arrived.
+async fn await_parking(process: &mut Process, job: &Job, peer: &mut Session) -> Result<bool> {
+    for schema in job.peer_schemas.iter().filter(|_| job.tables().is_none()) {
+        let began = Instant::now();
+        while let count @ 1.. = peer.unparked_tables(schema).await?.len() as u32 {
+            if began.elapsed() > PARKING_TIME_MAX + PARKING_TIME_PER_TABLE * count {
+                return Ok(true);
+            }
+            if timeout(PARKING_POLL, process.wait_for_order())
+                .await
+                .is_ok()
+            {
+                return Ok(false);
+            }
+        }
+    }
+    Ok(true)
 }
 
 /// Compares the tables range by range. Returns false if a new order arrived.
