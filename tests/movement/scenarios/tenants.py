@@ -328,6 +328,26 @@ def an_idle_xa_transaction_keeps_its_owner_through_a_switchover(stage: Stage) ->
 
 
 @scenario(208)
+def changing_tables_does_not_allow_reading_them(stage: Stage) -> None:
+    cases = Cases()
+    for options in ((), ("--sharded", "--shards=4")):
+        keyspace = stage.keyspace("--replica-set", MAIN, *options)
+        owner, session = stage.application(keyspace), User(stage, f"write,ddl:{keyspace}").connect(keyspace)
+        session.run("CREATE TABLE t (id INT PRIMARY KEY, secret VARCHAR(20), n INT)")
+        if options:
+            session.run("ALTER VSCHEMA ON t ADD VINDEX hash(id) USING hash")
+        owner.run("INSERT INTO t VALUES (1, 'hidden', 1), (2, 'too', 2)")
+        for sql in ("UPDATE t SET secret = (@seen := secret)", "CREATE TABLE copy (id INT PRIMARY KEY) SELECT id, secret FROM t"):
+            with cases.case(f"{sql} with {options}"), fails("SELECT command denied"):
+                session.run(sql)
+        changes = ("ADD m INT", "ADD INDEX (m)", "ADD UNIQUE (id, n)", "MODIFY secret VARCHAR(30)", "RENAME COLUMN m TO k", "DROP k")
+        for sql in (*(f"ALTER TABLE t {it}" for it in changes), "TRUNCATE t", "DROP TABLE t"):
+            with cases.case(f"{sql} with {options}"):
+                session.run(sql)
+    cases.finish()
+
+
+@scenario(208)
 def an_agent_runs_no_function_of_a_user_for_itself(stage: Stage) -> None:
     """The router cannot see into dynamic SQL, so a user can exchange a table and a view while an agent reads the table."""
     cluster, keyspace = stage.cluster, stage.keyspace()
