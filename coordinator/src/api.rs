@@ -17,7 +17,7 @@ use vt_proto::wire::{
 
 use crate::{
     node::{Handle, NodeStatus},
-    restore::Restores,
+    restore::{Gathering, Restores},
     stores::Stores,
 };
 
@@ -76,8 +76,8 @@ const VSCHEMA_BYTES_MAX: usize = 2 * vt_vschema::limits::BYTES_MAX;
 const REPORT_BYTES_MAX: usize = 4 << 20;
 /// The size limit of a router's list of sessions, which has a bounded number of rows.
 const SESSIONS_BYTES_MAX: usize = 4 << 20;
-/// The size limit of a router's watch request, which may name all replica sets.
-const WATCH_BYTES_MAX: usize = 1 << 20;
+/// The size limit of a router's watch request, which may have its whole routing.
+const WATCH_BYTES_MAX: usize = 256 << 20;
 
 /// Serves the three streams that an agent opens: `agent`, `routing` and `router_link`.
 #[derive(Clone)]
@@ -88,6 +88,7 @@ struct AgentServices {
     workflows: workflows::Workflows,
     deadlocks: deadlocks::DeadlockSearch,
     leadership: Leadership,
+    gathering: Gathering,
     /// Cancelled to end all streams.
     stop: CancellationToken,
 }
@@ -95,7 +96,7 @@ struct AgentServices {
 /// Builds all gRPC services except the raft transport. `stop` ends long-lived streams, so that the server can stop.
 pub fn routes(
     node: &Handle,
-    restores: Restores,
+    (restores, gathering): (Restores, Gathering),
     stores: Arc<Stores>,
     routers: Arc<routers::Routers>,
     stop: &CancellationToken,
@@ -121,6 +122,7 @@ pub fn routes(
         workflows: workflows.clone(),
         deadlocks: Default::default(),
         leadership: Leadership::of(node),
+        gathering,
         stop: stop.clone(),
     };
     let uplink = AgentUplinkServer::new(for_agents.clone());

@@ -1,6 +1,6 @@
 //! Starts the parts of a coordinator in dependency order, and stops them in reverse.
 
-use std::{collections::BTreeMap, net::SocketAddr, sync::Arc, time::Duration};
+use std::{collections::BTreeMap, net::SocketAddr, path::PathBuf, sync::Arc, time::Duration};
 
 use anyhow::{Context, anyhow, bail};
 use tokio::{
@@ -13,9 +13,9 @@ use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
 use tracing::info;
 use vt_coordinator_core::{
     consensus::{joining::Introduction, peer::Stored},
-    log::codec,
+    log::{codec, state::State},
 };
-use vt_proto::{topology::Coordinator, wire::MemberMessage};
+use vt_proto::{epoch::Revision, topology::Coordinator, wire::MemberMessage};
 use vt_tls::{
     listen::{Incoming, Limits, Mode},
     live::Live,
@@ -39,7 +39,7 @@ use crate::{
     node::{Handle, Node, NodeChannels, NodeConfig},
     raft::{thread::RaftThread, transport::Outbox},
     relay::Relay,
-    restore::{self, Wanted},
+    restore::{self, Gathering, Wanted},
     storage::{DiskStorage, Storage},
     stores::{self, Stores},
 };
@@ -113,11 +113,13 @@ impl App {
     }
 
     /// Serves until `stop`, or until a part fails.
-    pub async fn serve(self, stop: CancellationToken) -> anyhow::Result<()> {
+    pub async fn serve(mut self, stop: CancellationToken) -> anyhow::Result<()> {
         self.log_start();
+        let unstarted = restore::unstarted(&self.config.data_dir, &mut self.storage)?;
         let identity = self.storage.identity();
         let me = introduction(&self.config, &identity.directory_id);
-        let group = watch::Sender::new(identity.cluster_id.clone());
+        let group = watch::Sender::new(identity.cluster_id.clone().filter(|_| unstarted.is_none()));
+        let gathering = Gathering::new(group.borrow().is_none());
         // The servers stop after the node, because transferring leadership needs them.
         let stop_servers = CancellationToken::new();
         let raft = RaftTransport {
@@ -146,6 +148,7 @@ impl App {
         );
         let routers = on_call.survey.routers.clone();
         let console = Console::new(on_call, dialer.clone());
+        let restores = (restores, gathering.clone());
         let routes = api::routes(&self.handle, restores, stores, routers, &stop_servers)?;
         let routes =
             console.add_services(routes.add_service(raft.service()).add_service(certificates));
@@ -159,6 +162,9 @@ impl App {
             me,
             dialer: dialer.clone(),
             wanted,
+            gathering,
+            unstarted,
+            data_dir: self.config.data_dir.clone(),
             storage: self.storage,
             channels: self.channels,
             inbox: self.inbox,
@@ -190,6 +196,10 @@ struct Beginning {
     alone: Coordinator,
     /// Requests to restore this member from a topology backup.
     wanted: mpsc::Receiver<Wanted>,
+    gathering: Gathering,
+    /// The state of a backup that was restored while this member was stopped, and the backup's revision.
+    unstarted: Option<(State, Revision)>,
+    data_dir: PathBuf,
     dialer: Dialer,
     storage: DiskStorage,
     channels: NodeChannels,
@@ -209,16 +219,17 @@ impl Beginning {
         stop: CancellationToken,
     ) -> anyhow::Result<()> {
         let bound = self.storage.identity().cluster_id.clone();
-        let found = match bound {
-            Some(cluster_id) => FoundGroup {
+        let found = match (self.unstarted.take(), bound) {
+            (Some((state, as_of)), _) => self.caught_up(state, as_of).await,
+            (None, Some(cluster_id)) => FoundGroup {
                 cluster_id,
                 first: None,
                 contacts: self.me.members.clone(),
             },
-            None => loop {
+            (None, None) => loop {
                 tokio::select! {
                     found = first_start::find(&self.me, &self.dialer) => break found?,
-                    Some(wanted) = self.wanted.recv() => if let Some(found) = self.restored(wanted) {
+                    Some(wanted) = self.wanted.recv() => if let Some(found) = self.restored(wanted).await {
                         break found;
                     },
                     () = stop.cancelled() => return Ok(()),
@@ -226,6 +237,7 @@ impl Beginning {
             },
         };
         self.wanted.close();
+        self.gathering.close();
         let cluster_id = found.cluster_id.clone();
         let answer = self.answer.take();
         let index = found.first.as_ref().map_or(0, |state| state.applied);
@@ -239,7 +251,8 @@ impl Beginning {
     }
 
     /// The initial state from a topology backup. If the backup is refused, tells the caller why and returns None.
-    fn restored(&mut self, wanted: Wanted) -> Option<FoundGroup> {
+    async fn restored(&mut self, wanted: Wanted) -> Option<FoundGroup> {
+        let as_of = Revision(wanted.state.applied);
         let state = restore::from_backup(wanted.state, self.alone.clone(), &self.me.cluster);
         match state {
             Ok(state) => {
@@ -249,16 +262,21 @@ impl Beginning {
                     "restoring the topology from a backup"
                 );
                 self.answer = Some(wanted.answer);
-                Some(FoundGroup {
-                    cluster_id: state.cluster_id.clone(),
-                    first: Some(state),
-                    contacts: BTreeMap::new(),
-                })
+                Some(self.caught_up(state, as_of).await)
             }
             Err(why) => {
                 let _ = wanted.answer.send(Err(why));
                 None
             }
+        }
+    }
+
+    async fn caught_up(&mut self, mut state: State, as_of: Revision) -> FoundGroup {
+        self.gathering.catch_up(&mut state, as_of).await;
+        FoundGroup {
+            cluster_id: state.cluster_id.clone(),
+            first: Some(state),
+            contacts: BTreeMap::new(),
         }
     }
 
@@ -274,6 +292,7 @@ impl Beginning {
             self.storage.persist(&stored.into_batch())?;
         }
         self.storage.bind(&found.cluster_id)?;
+        restore::note_start(&self.data_dir)?;
         let config = NodeConfig {
             cluster_id: found.cluster_id,
             member_id: self.me.member_id,

@@ -1,6 +1,8 @@
 //! Starts a new group of one member, from a backup or from a surviving member's data. The core computes the initial
 //! state.
 
+mod offers;
+
 use std::{
     fs,
     io::{IsTerminal as _, Write as _},
@@ -18,9 +20,11 @@ use vt_coordinator_core::{
 };
 use vt_proto::{
     backup::Backup,
+    epoch::Revision,
     topology::{Coordinator, Standing},
 };
 
+pub use self::offers::Gathering;
 use crate::{
     config::Config,
     first_start::is_of,
@@ -30,6 +34,8 @@ use crate::{
 
 /// The capacity of the queue of restore requests. A member accepts only one restore.
 const WANTED_MAX: usize = 1;
+/// The file in the data directory that has the revision of the restored backup, until the member's first start.
+const RESTORED_FILE: &str = "restored-as-of";
 
 /// A request to start a new coordinator group from this topology, sent to a member that is in no group.
 pub struct Wanted {
@@ -83,12 +89,43 @@ pub fn restore(config: &Config, backup: &Path) -> anyhow::Result<()> {
         );
     }
     let me = alone(config, &identity.directory_id);
+    let as_of = old.applied;
     let state = from_backup(old, me, &config.cluster).map_err(|why| anyhow!(why))?;
+    let mut file = fs::File::create(config.data_dir.join(RESTORED_FILE))?;
+    write!(file, "{as_of}").and_then(|()| file.sync_all())?;
+    fs::File::open(&config.data_dir)?.sync_all()?;
     begin(config, &mut storage, &state)?;
     println!(
         "cluster {} continues at log index {}: start this coordinator, then add the others with `vtctl coordinator add HOST:PORT`",
         state.cluster_id, state.applied
     );
+    Ok(())
+}
+
+/// The state that `restore` has stored, with the revision of its backup, if the member has not run since.
+pub fn unstarted(
+    data_dir: &Path,
+    storage: &mut DiskStorage,
+) -> anyhow::Result<Option<(State, Revision)>> {
+    let path = data_dir.join(RESTORED_FILE);
+    if storage.identity().cluster_id.is_none() || !path.exists() {
+        return Ok(None);
+    }
+    let as_of = fs::read_to_string(&path)?.parse();
+    let as_of = as_of.with_context(|| format!("{} is damaged", path.display()))?;
+    let mut state = replayed(&storage.load()?)?;
+    // It is stored again, and must not overwrite the stored one: a crash meanwhile would leave neither.
+    state.applied += 1;
+    Ok(Some((state, Revision(as_of))))
+}
+
+/// Call it before the member takes part in its group: its log must never be replaced by the first state again.
+pub fn note_start(data_dir: &Path) -> std::io::Result<()> {
+    let path = data_dir.join(RESTORED_FILE);
+    if path.exists() {
+        fs::remove_file(path)?;
+        fs::File::open(data_dir)?.sync_all()?;
+    }
     Ok(())
 }
 

@@ -20,6 +20,7 @@ use tokio::{
 use tokio_util::sync::CancellationToken;
 use tonic::{Status, Streaming, transport::Channel};
 use vt_proto::{
+    WANTS_ROUTING_KEY,
     cluster::Kinship,
     convert::{UpdateError, read_update},
     routing::RoutingSnapshot,
@@ -31,7 +32,7 @@ use vt_router::topology::UsedSets;
 use super::{
     Connections,
     dial::Dialer,
-    leader::{LeaderSearch, open},
+    leader::{LeaderSearch, open, open_within},
     learn,
 };
 use crate::guard::write_durably;
@@ -52,6 +53,8 @@ const KEEPALIVE: Duration = Duration::from_millis(450);
 const KEEPALIVE_LARGE: Duration = Duration::from_millis(900);
 /// The same there while the router has served nobody.
 const KEEPALIVE_UNUSED: Duration = Duration::from_secs(10);
+/// The time for sending the whole snapshot to a coordinator that is restored from a backup.
+const OFFER_TIMEOUT: Duration = Duration::from_secs(10);
 /// Largest message on the wire: a snapshot of all routes, or a schema change for each of many shards.
 pub(super) const MESSAGE_LENGTH_MAX: usize = 256 << 20;
 
@@ -145,7 +148,7 @@ impl<P: Publish> RoutingWatch<P> {
         selection: Option<&BTreeSet<String>>,
     ) -> Result<Streaming<wire::RoutingUpdate>, Status> {
         let mut client = RoutingClient::new(channel).max_decoding_message_size(MESSAGE_LENGTH_MAX);
-        let opening = client.watch(WatchRoutingRequest {
+        let mut request = WatchRoutingRequest {
             cluster_id: self.shared.cluster_id.borrow().clone(),
             router: self.router.clone(),
             after: self.known.as_ref().map(|known| known.version.into()),
@@ -154,8 +157,16 @@ impl<P: Publish> RoutingWatch<P> {
             selection: selection.map(|it| wire::ReplicaSetSelection {
                 replica_sets: it.iter().chain(&self.own_set).cloned().collect(),
             }),
-        });
-        open("the stream of routing updates", opening).await
+            kept: None,
+        };
+        let what = "the stream of routing updates";
+        match open(what, client.watch(request.clone())).await {
+            Err(status) if status.metadata().contains_key(WANTS_ROUTING_KEY) => {
+                request.kept = self.known.as_deref().map(Into::into);
+                open_within(OFFER_TIMEOUT, what, client.watch(request)).await
+            }
+            opened => opened,
+        }
     }
 
     /// Returns when the subscription needs a new selection.

@@ -10,7 +10,7 @@ use vt_coordinator_core::log::refusal::Refusal;
 use vt_proto::convert::{ConvertError, parse};
 
 use crate::node::{ReadError, WriteError};
-use vt_proto::{LEADER_KEY, RETRY_AFTER_KEY, RETRYABLE_KEY};
+use vt_proto::{LEADER_KEY, RETRY_AFTER_KEY, RETRYABLE_KEY, WANTS_ROUTING_KEY};
 
 /// The error of a member that is not the leader. Callers go to the leader's address if there is one, or else retry.
 pub fn not_leader(leader: Option<String>) -> Status {
@@ -26,6 +26,12 @@ pub fn not_leader(leader: Option<String>) -> Status {
 /// A retryable error. The request may or may not have taken effect.
 pub fn retry(message: String) -> Status {
     with(Code::Unavailable, message, RETRYABLE_KEY, "true")
+}
+
+/// Asks a router to call again with the routing that it has kept.
+pub fn wants_routing() -> Status {
+    let message = "this coordinator has no topology yet".to_owned();
+    with(Code::Unavailable, message, WANTS_ROUTING_KEY, "true")
 }
 
 pub fn stopping() -> Status {

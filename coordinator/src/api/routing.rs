@@ -10,10 +10,12 @@ use tokio::{
 };
 use tonic::{Request, Response, Status};
 use tracing::debug;
+use vt_coordinator_core::consensus::recovery::catch_up::Offer;
 use vt_proto::{
-    routing::RoutingVersion,
+    routing::{RoutingSnapshot, RoutingVersion},
     wire::{RoutingUpdate, WatchRoutingRequest, routing_server::Routing},
 };
+use vt_tls::listen::Peer;
 
 use super::{
     AgentServices, error,
@@ -33,7 +35,24 @@ impl Routing for AgentServices {
         &self,
         request: Request<WatchRoutingRequest>,
     ) -> Result<Response<Self::WatchStream>, Status> {
-        let request = request.into_inner();
+        let peer = request.extensions().get::<Peer>();
+        let certificate = peer.and_then(|it| Some(it.identity.as_ref()?.id.to_string()));
+        let mut request = request.into_inner();
+        if let Some(kept) = request.kept.take() {
+            let routing = RoutingSnapshot::try_from(kept);
+            self.gathering.take(Offer {
+                agent: request.router.clone(),
+                certificate,
+                routing: routing.map_err(|it| Status::invalid_argument(it.to_string()))?,
+            });
+        }
+        if !request.relay
+            && self
+                .gathering
+                .wants(&request.router, request.after.is_some())
+        {
+            return Err(error::wants_routing());
+        }
         let status = self.node.status();
         require_cluster(&status.borrow(), &request.cluster_id)?;
         if request.relay {

@@ -2,6 +2,8 @@
 //! routers may have seen later states, so every monotonic counter jumps far ahead. Primaries are
 //! chosen afterwards, in `failover/restored.rs`.
 
+pub mod catch_up;
+
 use std::collections::BTreeSet;
 
 use vt_proto::{

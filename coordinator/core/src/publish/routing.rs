@@ -4,7 +4,7 @@
 //! snapshot.
 
 mod arrivals;
-mod keyspace;
+pub(crate) mod keyspace;
 mod sequences;
 mod urgency;
 

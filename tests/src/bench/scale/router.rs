@@ -160,6 +160,7 @@ impl Router {
                 None => None,
             },
             can_select: true,
+            kept: None,
             selection: Some(wire::ReplicaSetSelection {
                 replica_sets: Vec::from_iter(
                     (0..SETS_USED)

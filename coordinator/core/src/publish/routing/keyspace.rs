@@ -16,7 +16,7 @@ use crate::{
     workflow,
 };
 
-pub(super) fn keyspace(state: &State, name: &KeyspaceName) -> KeyspaceRoute {
+pub(crate) fn keyspace(state: &State, name: &KeyspaceName) -> KeyspaceRoute {
     KeyspaceRoute {
         name: name.clone(),
         shards: state
