@@ -12,6 +12,7 @@ use vt_vschema::{CompiledKeyspace, CompiledTable, TableKind};
 
 use super::{Inspector, refusal};
 use crate::backend::Failure;
+use crate::backend::own_account::if_table_exists;
 
 /// The time limit for all duplicate searches of one check. The coordinator's timeout is longer.
 pub(super) const SEARCH_TIME_MAX: Duration = Duration::from_secs(45);
@@ -71,6 +72,20 @@ impl Inspector<'_> {
                 }
             }
             return Ok(true);
+        }
+        Ok(false)
+    }
+
+    /// Whether the table has a row. It fails at one that is not committed, whose writer may be waiting for the caller.
+    pub async fn has_any_row(&self, table: &[u8]) -> Result<bool, Failure> {
+        for shard in self.keyspace().shards {
+            let path = vt_sql::splice::qualified(&shard.schema, table);
+            let path = String::from_utf8_lossy(&path);
+            let sql = format!("SELECT 1 FROM {path} LIMIT 1 FOR SHARE NOWAIT");
+            let rows = if_table_exists(self.rows_at(shard, sql).await)?;
+            if rows.is_some_and(|it| !it.is_empty()) {
+                return Ok(true);
+            }
         }
         Ok(false)
     }

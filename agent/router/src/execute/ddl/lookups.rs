@@ -14,7 +14,6 @@ impl DdlRun<'_, '_> {
     /// Empties the lookup tables that an emptied table owns, unless rows have been inserted into it meanwhile.
     pub(super) async fn clear_lookups(
         &mut self,
-
         table: &[u8],
         entry: &CompiledTable,
     ) -> Result<Changes, Failure> {
@@ -25,20 +24,11 @@ impl DdlRun<'_, '_> {
                 lookup.table_name().as_bytes(),
             );
             let delete = [b"DELETE FROM ", &path[..], b" WHERE TRUE"].concat();
-            let owner = [
-                b"SELECT 1 FROM ",
-                &qualified(keyspace, table)[..],
-                b" LIMIT 1 FOR SHARE",
-            ]
-            .concat();
             self.executor.begin_at(None).await?;
             self.executor.transaction.set_implicit(true);
             let cleared = async {
                 if_table_exists(run_steps(self.executor, &[inner_step(delete)], None).await)?;
-                if if_table_exists(self.first_row(&owner).await)?
-                    .flatten()
-                    .is_some()
-                {
+                if self.inspector()?.has_any_row(table).await? {
                     return Ok(false);
                 }
                 self.executor.commit_silently().await.map(|()| true)
