@@ -16,6 +16,7 @@ mod settings;
 mod statement;
 #[cfg(test)]
 mod tests;
+mod unreplicated;
 mod words;
 mod zoned;
 
@@ -28,4 +29,5 @@ pub use settings::AlterSettings;
 pub use statement::{
     DdlStatement, ObjectKind, Operation, TableQuery, Trigger, changed_tables, defined_table,
 };
+pub use unreplicated::{settings_of_expressions, settings_of_program};
 pub use words::{Name, ObjectName, Words};

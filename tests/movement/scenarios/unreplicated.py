@@ -1,13 +1,14 @@
 """Session variables that decide what DDL stores, but are neither in the table's definition nor in the binary log."""
 
+from contextlib import nullcontext
 from functools import partial
 
 from pymysql.constants import CLIENT
 
 from ..cluster import MAIN, SECOND
-from ..expect import Cases, contains, equal, fails
+from ..expect import Cases, contains, equal, fails, until
 from ..names import quoted
-from ..session import Session
+from ..session import HOST, Session
 from ..stage import Stage, scenario, vschema_of
 from ..workflow import Workflow
 from .alters import DIVERGES, POSTPONED, connect
@@ -145,3 +146,37 @@ def a_table_with_its_own_fulltext_ids_stops_its_copy_with_advice_that_works(stag
     session.run("UPDATE t SET n = 5 WHERE n = 1")
     contains(workflow.stopped(), "FTS_DOC_ID only once")
     workflow.finish("cancel")
+
+
+@scenario(343)
+def stored_programs_and_tables_are_checked_against_each_other(stage: Stage) -> None:
+    sets = "CREATE PROCEDURE p() BEGIN SET div_precision_increment = 9; INSERT INTO t (id) VALUES (1); END"
+    table = "CREATE TABLE t (id INT PRIMARY KEY, third DOUBLE{})".format
+    calls = ("CREATE PROCEDURE p() INSERT INTO t (id) VALUES (1)", "SET div_precision_increment = 9", "CALL p()")
+    family = ("CREATE TABLE t (id INT PRIMARY KEY)", "CREATE PROCEDURE p() DELETE t, c FROM t JOIN c USING (id)")
+    child, key = "CREATE TABLE c (id INT, n INT{})".format, "FOREIGN KEY (n) REFERENCES t (id) ON DELETE SET NULL"
+    cases, name = Cases(), stage.keyspace()
+    for refusal, *statements in (
+        ("is not replicated", table(" AS (id / 3) STORED"), sets),
+        ("is not replicated", sets, table(" AS (id / 3) STORED")),
+        ("", table(" DEFAULT (1 / 3)"), sets),
+        ("is not replicated", "CREATE PROCEDURE p() SET innodb_ft_enable_stopword = 0"),
+        ("", table(" AS (id / 3)"), *calls),
+        ("is not replicated", table(" AS (id / 3), KEY (id, third)"), *calls),
+        ("is not replicated", table(" AS (id / 3), kept DOUBLE AS (third) STORED"), *calls),
+        ("is not replicated", table(" AS (id / 3), CHECK (third > 0)"), *calls),
+        ("is not replicated", table(", KEY ((id / 3))"), *calls),
+        ("stop the replicas", *family, child(f", {key}")),
+        ("stop the replicas", *family, child(f", PRIMARY KEY (id), {key}"), "ALTER TABLE c DROP PRIMARY KEY"),
+        ("", *family, child(", PRIMARY KEY (id)"), f"ALTER TABLE c ADD {key}"),
+    ):
+        with cases.case(str(statements)), connect(stage, name) as session:
+            session.run("DROP TABLE IF EXISTS c, t", "DROP PROCEDURE IF EXISTS p", *statements[:-1])
+            with fails(refusal) if refusal else nullcontext():
+                session.run(statements[-1])
+    stage.cluster.vtctl("user", "create", name, "--grant=admin:*", stdin=stage.cluster.password + "\n")
+    until("the primary has the user", lambda: stage.admin().value(f"SELECT COUNT(*) FROM mysql.user WHERE user LIKE '%{name}'"))
+    login = {"host": HOST, "port": min(stage.cluster.routers.values()), "user": name, "password": stage.cluster.password, "database": name}
+    with Session(**login, client_flag=CLIENT.MULTI_STATEMENTS, local_infile=True) as administrator, cases.case("an upload"), fails("send it separately"):
+        administrator.run("SET @s = 'DO 1'", "LOAD DATA LOCAL INFILE '/dev/null' INTO TABLE t; PREPARE s FROM @s")
+    cases.finish()

@@ -6,12 +6,12 @@
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
-use vt_planner::ddl::Program;
+use vt_planner::ddl::{Changes, Program};
 use vt_planner::sharding::ForeignKey;
 use vt_planner::vitess::Target;
 use vt_proto::workflow::HIDDEN_PREFIX;
 use vt_sql::cursor::Cursor;
-use vt_sql::ddl::{NameCase, decode};
+use vt_sql::ddl::{DdlStatement, NameCase, decode};
 use vt_sql::keyword::Keyword;
 use vt_sql::syntax::names::{Names, Source};
 use vt_sql::syntax::{Modes, Problem, parse};
@@ -104,6 +104,10 @@ struct Link {
     from: QualifiedName,
     to: QualifiedName,
     rule: Rule,
+}
+
+fn sets_null(key: &ForeignKey) -> bool {
+    key.delete_rule == "SET NULL"
 }
 
 /// The names of two of `tables` of which the first cascades to the second, directly or not.
@@ -233,11 +237,36 @@ impl Inspector<'_> {
         Ok(())
     }
 
-    /// Fails if one of these new foreign keys cascades between two tables from which a stored program deletes at once.
-    pub(super) async fn check_new_cascades(&self, keys: &[ForeignKey]) -> Result<(), Failure> {
-        if keys.iter().any(|it| it.delete_rule == "CASCADE") {
+    /// Fails if, after this DDL, a foreign key would connect two tables from which a stored program deletes at once.
+    pub(super) async fn check_new_cascades(
+        &self,
+        statement: &DdlStatement<'_>,
+        changes: &Changes,
+    ) -> Result<(), Failure> {
+        let (mut keys, words) = (changes.foreign_keys(), statement.words());
+        let Some(table) = changes.tables.first() else {
+            return Ok(());
+        };
+        let primary = words.positions().filter(|at| words.is(*at, "PRIMARY"));
+        let (dropped, added): (Vec<_>, Vec<_>) =
+            primary.partition(|at| words.is_any(at.wrapping_sub(1), "DROP INDEX"));
+        if !dropped.is_empty() && added.is_empty() {
+            keys.extend(
+                self.keys(table)
+                    .await?
+                    .foreign
+                    .into_iter()
+                    .filter(sets_null),
+            );
+        } else if keys.iter().any(sets_null)
+            && (!added.is_empty() || self.keys(table).await?.primary().is_some())
+        {
+            keys.retain(|it| !sets_null(it));
+        }
+        keys.retain(|it| it.delete_rule == "CASCADE" || sets_null(it));
+        if !keys.is_empty() {
             for program in self.programs_at(&self.first, false).await?.all {
-                self.check_deletions_of(&program, keys).await?;
+                self.check_deletions_of(&program, &keys).await?;
             }
         }
         Ok(())
@@ -250,11 +279,14 @@ impl Inspector<'_> {
     ) -> Result<(), Failure> {
         let mut links = self.links_around(tables).await?;
         let named = |table: &str| (self.keyspace().shards[0].schema.clone(), table.to_owned());
-        let new = new.iter().filter(|it| it.delete_rule == "CASCADE");
-        links.extend(new.map(|it| Link {
+        links.extend(new.iter().map(|it| Link {
             from: named(&it.parent),
             to: named(&it.child),
-            rule: Rule::Cascade,
+            rule: if sets_null(it) {
+                Rule::SetNull
+            } else {
+                Rule::Cascade
+            },
         }));
         // This saves asking for the servers' setting in the common case.
         if cascading_pair(tables, &links, NameCase::Insensitive).is_none() {

@@ -2,8 +2,10 @@
 
 use vt_planner::ddl::{Changes, Program, Programs};
 use vt_planner::sharding::{Keys, Shard};
-use vt_sql::{LexOptions, cursor::Cursor, ddl::DdlStatement};
+use vt_sql::ddl::{DdlStatement, Divergence, settings_of_expressions, settings_of_program};
+use vt_sql::{LexOptions, cursor::Cursor};
 use vt_vschema::CompiledKeyspace;
+use vt_wire::error_code::{NOT_SUPPORTED_YET, sql_state};
 
 use super::{Inspector, refusal};
 use crate::backend::Failure;
@@ -13,6 +15,15 @@ use crate::error::RouterError;
 fn refuse_new(before: &[String], after: Vec<String>) -> Result<(), Failure> {
     let new = after.into_iter().find(|it| !before.contains(it));
     new.map_or(Ok(()), |it| Err(refusal(it)))
+}
+
+fn unreplicated(program: &Program, setting: &str) -> Failure {
+    let message = format!(
+        "vitrail: {} {} sets {setting}, which is not replicated, so the replicas would compute other values for an index or a \
+         generated column than the primary; set it in the configuration of all tablets instead",
+        program.kind, program.name
+    );
+    RouterError::of_server(NOT_SUPPORTED_YET, sql_state(NOT_SUPPORTED_YET), message).into()
 }
 
 impl Inspector<'_> {
@@ -59,18 +70,51 @@ impl Inspector<'_> {
 
     /// The checks of DDL in any keyspace that concern the statements of stored programs.
     pub async fn check_for_programs(&self, sql: &[u8], lex: &LexOptions) -> Result<(), Failure> {
-        match Program::of(&DdlStatement::parse(sql, lex)) {
+        let statement = DdlStatement::parse(sql, lex);
+        match Program::of(&statement) {
             Some(program) => self.check_new_program(&program).await,
             None => {
-                let keys = Changes::read(sql, lex).foreign_keys();
-                self.check_new_cascades(&keys).await
+                self.check_new_expressions(&statement).await?;
+                self.check_new_cascades(&statement, &Changes::read(sql, lex))
+                    .await
             }
         }
     }
 
-    /// Checks a new program's DELETEs, and the named locks that a trigger takes.
+    /// Fails if a program sets a variable on which a new generated column or index depends.
+    async fn check_new_expressions(&self, statement: &DdlStatement<'_>) -> Result<(), Failure> {
+        let needed = settings_of_expressions(statement);
+        if needed.is_empty() {
+            return Ok(());
+        }
+        for program in self.programs().await?.all {
+            let mut settings = settings_of_program(&program.body).into_iter();
+            if let Some(name) = settings.find(|it| needed.contains(it)) {
+                return Err(unreplicated(&program, name));
+            }
+        }
+        Ok(())
+    }
+
+    /// Fails if a new program sets a variable on which an index or a generated column depends.
+    async fn check_settings_of(&self, program: &Program) -> Result<(), Failure> {
+        for name in settings_of_program(&program.body) {
+            let is_harmful = match Divergence::of_write(None, |it| it == name).first() {
+                Some(divergence) => self.would_diverge(divergence).await?,
+                // Stopwords are set only to build an index.
+                None => true,
+            };
+            if is_harmful {
+                return Err(unreplicated(program, name));
+            }
+        }
+        Ok(())
+    }
+
+    /// Checks a new program's DELETEs and settings, and the named locks that a trigger takes.
     async fn check_new_program(&self, program: &Program) -> Result<(), Failure> {
         self.check_deletions_of(program, &[]).await?;
+        self.check_settings_of(program).await?;
         if program.kind != "trigger" {
             return Ok(());
         }

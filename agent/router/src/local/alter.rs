@@ -68,7 +68,7 @@ pub fn watches_alter(worker: &Worker, state: &State, sql: &[u8]) -> bool {
     keyspace_for_online(worker, state, sql).is_some()
         || !divergences(state, sql).is_empty()
         || events::keyspace_of(state, sql).is_some()
-        || programs::may_need_check(sql) && classify(sql, &state.common.lex).kind == Kind::Ddl
+        || classify(sql, &state.common.lex).kind == Kind::Ddl && programs::may_need_check(sql)
 }
 
 /// Whether a multi-statement query may contain an ALTER or a write that the router must run online or check first.

@@ -1,8 +1,8 @@
 //! The statements of a stored program do not pass the router when they run. So it checks them when the program is created,
-//! and when a foreign key is added that they depend on.
+//! and when a table changes in a way that they depend on.
 
-use vt_sql::ddl::{DdlStatement, decode};
-use vt_sql::{Kind, classify};
+use vt_sql::ddl::{DdlStatement, decode, settings_of_expressions, settings_of_program};
+use vt_sql::{Kind, LexOptions, classify};
 
 use crate::backend::Failure;
 use crate::definitions::Inspector;
@@ -12,7 +12,15 @@ use crate::state::State;
 
 /// A quick test that is true for all DDL which [`check`] may refuse.
 pub(super) fn may_need_check(sql: &[u8]) -> bool {
-    has(sql, b"delete") || has(sql, b"trigger")
+    let is_of_setting = || {
+        let lex = LexOptions::default();
+        !settings_of_program(sql).is_empty()
+            || !settings_of_expressions(&DdlStatement::parse(sql, &lex)).is_empty()
+    };
+    has(sql, b"delete")
+        || has(sql, b"trigger")
+        || has(sql, b"drop") && has(sql, b"primary")
+        || is_of_setting()
 }
 
 fn keyspace_of(state: &State, sql: &[u8]) -> String {
@@ -24,7 +32,7 @@ fn keyspace_of(state: &State, sql: &[u8]) -> String {
 
 pub(super) async fn check(executor: &Executor<'_>, sql: &[u8]) -> Result<(), Failure> {
     let state = &*executor.state;
-    if !may_need_check(sql) || classify(sql, &state.common.lex).kind != Kind::Ddl {
+    if classify(sql, &state.common.lex).kind != Kind::Ddl || !may_need_check(sql) {
         return Ok(());
     }
     let keyspace = keyspace_of(state, sql);

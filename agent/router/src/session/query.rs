@@ -271,14 +271,10 @@ impl Session {
     }
 
     /// For `PREPARE ... FROM @variable`: checks that the router supports the variable's SQL and that the user may run
-    /// it. In a multi-statement query that cannot be split, the value is not known beforehand, so only administrators may do that.
+    /// it. In a multi-statement query that cannot be split, the value is not known beforehand.
     async fn check_variable(&mut self, analysis: &Analysis, sql: &[u8]) -> Result<(), RouterError> {
         if analysis.first.rest.is_some() {
-            return if self.state.is_administrator() {
-                Ok(())
-            } else {
-                Err(RouterError::VariableAmongSeveral)
-            };
+            return Err(RouterError::VariableAmongSeveral);
         }
         let Some(Source::Variable(name)) = source(&analysis.first, sql, &self.state.common.lex)
         else {

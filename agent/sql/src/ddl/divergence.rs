@@ -6,6 +6,7 @@ use super::clause::Action;
 use super::file_names::{interim_name, may_overrun_key_name};
 use super::settings::AlterSettings;
 use super::statement::{DdlStatement, ObjectKind, Operation};
+use super::unreplicated::{keeps_value_of, setting_at};
 use super::words::{ObjectName, Words};
 use super::zoned::{
     ONE_TIME_ZONE, becomes_zoned, has_one_zone, names_in_stored_expressions, reads_timestamp,
@@ -172,7 +173,7 @@ impl Divergence {
         let settings = Self::EXPRESSION_SETTINGS.into_iter();
         Vec::from_iter(settings.filter(|it| is_set(it.0)).map(|(name, text)| Self {
             session: Some(format!("@@{name} <> @@GLOBAL.{name}")),
-            definition: Some(format!("SUM(LOCATE('{text}', generation_expression)) > 0")),
+            definition: Some(keeps_value_of(text)),
             reason: format!("{name} {SETTING_ADVICE}"),
             ..base.clone()
         }))
@@ -373,10 +374,8 @@ impl Divergence {
         };
         let calls =
             |at: usize, names: &str| words.is_any(at, names) && words.symbol(at + 1) == b'(';
-        let each = words.positions().filter_map(|at| match words.symbol(at) {
-            b'/' => Some(setting("div_precision_increment")),
-            _ if words.is(at, "WEEK") => Some(setting("default_week_format")),
-            _ if calls(at, "AES_ENCRYPT AES_DECRYPT") => Some(setting("block_encryption_mode")),
+        let each = words.positions().filter_map(|at| match setting_at(words, at) {
+            Some(name) => Some(setting(name)),
             _ if calls(at, "PS_CURRENT_THREAD_ID PS_THREAD_ID") => Some(Self {
                 reason: "each server has its own thread ids. Add the column first, and set its default afterwards".to_owned(),
                 ..self.clone()
