@@ -27,7 +27,7 @@ class Stream(Consumer):
     def begin(self) -> None:
         """Copies the tables as they are, and reads on from here."""
         world, plain = self.world, self.world.plain
-        self.keyspace, self.user = world.home, f"{self.name}|{world.home}@keyspace"
+        self.keyspace, self.user = world.home, f"{self.name}|{world.home}@keyspace+without_cascades"
         # In a table without a key, a change finds its row also by the generated values, which may depend on the zone.
         plain.run(f"USE {world.empty_schema(self.keyspace)}", "SET time_zone = DEFAULT")
         for table in world.life.tables:
@@ -47,7 +47,7 @@ class Stream(Consumer):
         world.is_redefined, world.may_end_stream, self.is_spread = False, False, len(world.replica_sets()) > 1
 
     def relax_unique_keys(self, table: str) -> None:
-        """The log of several replica sets keeps the order of changes only for each primary key. A parent's id stays in its shard."""
+        """The log of several replica sets can have a value of a unique key twice for a moment. A parent's id stays in its shard."""
         world, name = self.world, quoted(table)
         shown = world.plain.rows(f"SHOW CREATE TABLE {name}")[0][1]
         for key, columns in re.findall(r"(?m)^  UNIQUE KEY (`\w+`) (\(.*\)),?$", shown if "\n  PRIMARY KEY" in shown else ""):

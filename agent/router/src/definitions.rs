@@ -7,6 +7,7 @@ mod cascades;
 mod differences;
 mod entries;
 mod facts;
+mod for_streams;
 mod holders;
 mod programs;
 mod proofs;
@@ -34,6 +35,9 @@ use vt_vschema::{CompiledKeyspace, CompiledTable, Keyspace, OWN_LOOKUP_SUFFIX};
 pub use self::cascades::{QualifiedName, changed_tables, may_delete_from_several};
 use self::entries::Draft;
 pub use self::facts::Inspector;
+pub use self::for_streams::{
+    CascadingColumn, SpanningKeys, TableKeys, cascading_columns, spanning_keys,
+};
 pub use self::renames::VschemaSteps;
 use super::Shared;
 use super::backend::own_account::OwnAccount;

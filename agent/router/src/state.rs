@@ -117,6 +117,15 @@ pub struct Joined {
     pub is_ended: bool,
 }
 
+/// What a client's login says about how it reads the binary log.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct StreamClient {
+    /// It is a MySQL server that replicates.
+    pub is_replica: bool,
+    /// It has declared that it does not need the rows that cascades change.
+    pub waives_cascades: bool,
+}
+
 /// One client's session.
 #[derive(Debug)]
 pub struct State {
@@ -166,6 +175,7 @@ pub struct State {
     pub timer: Option<Box<Timer>>,
     /// The session streams its keyspace's binary log, merged from all replica sets.
     pub reads_keyspace_log: bool,
+    pub stream_client: StreamClient,
     /// The session has logged in to `KEYSPACE@rehearsal`.
     pub is_rehearsal: bool,
     /// Wait only briefly for this optional second connection. If all sessions waited for one, none would get it.
@@ -210,6 +220,7 @@ impl State {
             successor: None,
             timer: None,
             reads_keyspace_log: false,
+            stream_client: StreamClient::default(),
             is_rehearsal: false,
             waits_briefly: false,
             has_written: false,

@@ -5,6 +5,7 @@
 //! Nothing that a client sends reaches the dump connection, so no client can acknowledge a write or end a tablet's
 //! dump.
 
+pub mod cascades;
 pub mod feed;
 mod fold;
 pub mod keyspace;
@@ -133,6 +134,12 @@ pub fn servers(
         primary: primary.clone(),
         source: source.clone(),
     })
+}
+
+/// Whether a logged statement only begins or ends a transaction or a part of one, and so is no DDL.
+fn is_control(text: &[u8]) -> bool {
+    let words: [&[u8]; 4] = [b"BEGIN", b"COMMIT", b"ROLLBACK", b"SAVEPOINT "];
+    words.iter().any(|it| text.starts_with(it))
 }
 
 fn unreadable(error: vt_wire::Malformed) -> Stop {

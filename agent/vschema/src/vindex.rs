@@ -27,6 +27,7 @@ pub use function::{Function, Reads};
 pub use id::{Destination, KeyspaceId};
 pub use lookup::{Lookup, ReadLock};
 pub use params::Params;
+pub use unicode::collated::fold as fold_text;
 pub use value::Value;
 
 /// The only vindex type that Vitess lacks. Releases before 0.4.0 do not know it either.

@@ -29,7 +29,7 @@ pub(super) fn literal(name: &[u8]) -> String {
     format!("0x{}", hex(name))
 }
 
-fn text(field: Option<Vec<u8>>) -> String {
+pub(super) fn text(field: Option<Vec<u8>>) -> String {
     String::from_utf8_lossy(&field.unwrap_or_default()).into_owned()
 }
 

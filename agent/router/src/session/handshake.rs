@@ -30,12 +30,15 @@ use crate::net::socket::{Channel, Socket};
 use crate::net::tls::Tls;
 use crate::net::turn::Turn;
 use crate::state::{Account, State};
+use crate::stream::cascades::WITHOUT_CASCADES;
 use crate::users::{NOBODY, double_hashes};
 
 /// The time limit for a handshake. An application that opens 400 connections at once, and prepares TLS for each, needs
 /// more than MySQL's 10 s.
 const HANDSHAKE_TIME_MAX: Duration = Duration::from_secs(60);
 const FAREWELL_TIME_MAX: Duration = Duration::from_secs(1);
+/// The connection attribute that the receiver thread of a MySQL replica sends.
+const REPLICA_ATTRIBUTE: &[u8] = b"_client_replication_channel_name";
 /// The longest packet accepted before authentication: names, a scramble and attributes.
 const HANDSHAKE_PACKET_LENGTH_MAX: usize = 64 << 10;
 
@@ -155,6 +158,8 @@ impl Login<'_> {
         self.client.send(&greeting.encode(), 0).await?;
         let (mut response, sequence) = self.read_response(offered).await?;
         self.take_database_from_name(&mut response);
+        let mut attributes = response.attributes.iter();
+        self.state.stream_client.is_replica = attributes.any(|it| it.0 == REPLICA_ATTRIBUTE);
         self.audit_claim(&response.user, &response.database);
         let claim = Claim {
             user: response.user,
@@ -191,13 +196,16 @@ impl Login<'_> {
     }
 
     /// Replicas and readers of the binary log cannot name a database, so they log in as `USER|DATABASE`.
-    fn take_database_from_name(&self, response: &mut HandshakeResponse) {
+    fn take_database_from_name(&mut self, response: &mut HandshakeResponse) {
         let Some(at) = response.user.iter().rposition(|byte| *byte == b'|') else {
             return;
         };
         let (snapshot, directory) = (self.worker.topology.load(), &self.shared.directory);
         if directory.find(&response.user, &snapshot).is_none() {
-            let database = response.user.split_off(at).split_off(1);
+            let mut database = response.user.split_off(at).split_off(1);
+            if let Some(rest) = database.strip_suffix(WITHOUT_CASCADES.as_bytes()) {
+                (database, self.state.stream_client.waives_cascades) = (rest.to_vec(), true);
+            }
             if response.database.is_empty() {
                 response.database = database;
             }

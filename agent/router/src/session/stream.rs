@@ -18,6 +18,7 @@ use crate::error::RouterError;
 use crate::local::LocalReply;
 use crate::state::State;
 use crate::stream::Stop;
+use crate::stream::cascades::Cascades;
 use crate::stream::feed::Feed;
 use crate::stream::serve::{Meant, Stream, Streamer};
 
@@ -61,12 +62,14 @@ impl Session {
             .filter(|it| *it > 0)
             .map(Duration::from_nanos);
         let checksums = checksum.eq_ignore_ascii_case("CRC32");
-        let feed = Feed::new(
+        let mut feed = Feed::new(
             &request,
             incoming.reply_sequence,
             checksums,
             period.is_some(),
         )?;
+        let client = self.state.stream_client;
+        feed.cascades = (!client.is_replica && !client.waives_cascades).then(Cascades::default);
         let mut name_case = NameCase::default();
         let user = self.state.known_user();
         if matches!(meant, Meant::Keyspace(_)) && user.is_some_and(|it| it.has_table_grants()) {

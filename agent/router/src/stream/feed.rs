@@ -17,8 +17,9 @@ use vt_wire::binlog::{EventHeader, EventType};
 use vt_wire::packet::put_packet;
 use vt_wire::response::OK_BYTE;
 
+use super::cascades::Cascades;
 use super::fold::{Gtid, gtid_of};
-use super::{Stop, lacks_right, may_stream, unreadable};
+use super::{Stop, is_control, lacks_right, may_stream, unreadable};
 use crate::error::RouterError;
 
 /// The most bytes buffered of one transaction. A longer one is forwarded as it arrives.
@@ -41,6 +42,8 @@ pub struct Feed {
     /// Whether the client expects event checksums: as it requested, then as the last format description event says.
     pub(super) checksums: bool,
     pub(super) wants_heartbeats: bool,
+    /// `None` if the client runs cascades itself, or does not need them.
+    pub cascades: Option<Cascades>,
     reader: StreamReader,
     is_first: bool,
     open: Option<Gtid>,
@@ -123,6 +126,7 @@ impl Feed {
             sequence,
             checksums,
             wants_heartbeats,
+            cascades: None,
             reader: StreamReader::default(),
             is_first: true,
             open: None,
@@ -157,7 +161,18 @@ impl Feed {
         check_old_copy: impl Fn(&str, &Gtid) -> Result<(), RouterError>,
     ) -> Result<(), Stop> {
         let found = self.reader.take(&event).map_err(unreadable)?;
-        if self.is_of_workflow(&found) {
+        let is_of_workflow = self.is_of_workflow(&found);
+        if let Some(cascades) = &mut self.cascades {
+            match &found {
+                Event::Begin(_) => cascades.end_transaction(),
+                Event::Statement { text, .. } if !is_control(text) => cascades.forget_keys(),
+                _ if is_of_workflow => {}
+                Event::Table { .. } => cascades.take_table(&event),
+                Event::Inside => cascades.take_rows(&event, self.reader.has_checksums()),
+                _ => {}
+            }
+        }
+        if is_of_workflow {
             if let Some((schema, gtid)) = old_copy_in(&found).zip(self.open.as_ref()) {
                 check_old_copy(&schema, gtid)?;
             }

@@ -7,6 +7,7 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use bytes::Bytes;
+use vt_proto::atomic_commit::Xid;
 use vt_proto::gtid::GtidSource;
 use vt_wire::Malformed;
 use vt_wire::binlog::EventHeader;
@@ -33,6 +34,7 @@ pub fn gtid_of(begin: &Begin) -> Result<Gtid, Malformed> {
 #[derive(Debug, Clone)]
 pub struct Branch {
     pub gtid: Gtid,
+    pub prepared_us: u64,
     length: u64,
     has_checksums: bool,
     /// The session variables of its XA START.
@@ -80,6 +82,15 @@ pub struct Folder {
 }
 
 impl Commit {
+    /// Whether it is a branch of one of Vitrail's own commits, and not an application's XA transaction.
+    pub fn is_of_atomic_commit(&self) -> bool {
+        Xid::of_logged(&self.xid).is_some()
+    }
+
+    pub fn time_us(&self) -> u64 {
+        Begin::parse(&self.gtid_event).map_or(0, |it| it.time_us)
+    }
+
     /// The GTID and BEGIN events to send before an XA branch's rows, and the commit event to send after them.
     pub fn frame(&self, branch: &Branch) -> Result<([Bytes; 2], Bytes), Malformed> {
         let sums = self.has_checksums;
@@ -185,6 +196,7 @@ impl Folder {
             Some(XaStatement::Start(xid)) => {
                 let branch = Branch {
                     gtid,
+                    prepared_us: Begin::parse(&gtid_event)?.time_us,
                     length: 0,
                     has_checksums: self.reader.has_checksums(),
                     settings: transaction_settings(&event)?.to_vec(),

@@ -6,11 +6,13 @@
 mod column_switch;
 mod direct_change;
 mod granted;
+mod holds;
 mod look_back;
 mod read_order;
 mod recent;
 mod reference_tables;
 mod rewrite;
+mod row_keys;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -28,6 +30,7 @@ use self::column_switch::{
 };
 use self::granted::GrantedTables;
 use self::read_order::ReadOrder;
+use self::recent::{RecentRows, Times};
 use self::rewrite::Rewriter;
 pub use self::rewrite::file_name;
 use super::feed::{Feed, old_copy_in};
@@ -35,12 +38,13 @@ use super::fold::{Gtid, gtid_of};
 use super::log::{Log, LogRequest, Next};
 use super::serve::{RETRY_PAUSE, Streamer};
 use super::{Stop, unreadable};
+use crate::definitions::{Inspector, spanning_keys};
 use crate::error::RouterError;
 
 /// The first event of a replica set's next transaction.
 struct Head {
     gtid: Gtid,
-    time_us: u64,
+    times: Times,
     event: Bytes,
 }
 
@@ -49,7 +53,7 @@ struct Part<'a> {
     reader: StreamReader,
     head: Option<Head>,
     has_ended: bool,
-    /// The rows that this replica set inserted just before the client's position have not been read yet.
+    /// The rows that this replica set wrote just before the client's position have not been read yet.
     must_look_back: bool,
     /// The transaction that has been read, but must wait for the other replica sets: its switch, first and last event.
     held: Option<(ColumnSwitch, Head, Bytes)>,
@@ -60,7 +64,9 @@ impl Part<'_> {
     /// The part with the lowest result is read next. None: it has nothing that may be sent.
     fn turn(&self, read_order: &ReadOrder) -> Option<u64> {
         match &self.head {
-            Some(head) if read_order.allows(&self.log.set, &head.gtid) => Some(head.time_us.max(1)),
+            Some(head) if read_order.allows(&self.log.set, &head.gtid) => {
+                Some(head.times.commit_us.max(1))
+            }
             // Pick the oldest transaction only once the next transaction of every replica set is known.
             None if self.held.is_none() && !self.has_ended => Some(0),
             _ => None,
@@ -69,9 +75,9 @@ impl Part<'_> {
 
     fn place(&self) -> Place<'_> {
         Place {
-            waits_at: self.held.as_ref().map(|it| (&it.0, it.1.time_us)),
+            waits_at: self.held.as_ref().map(|it| (&it.0, it.1.times.commit_us)),
             passed: self.passed_switch.as_ref(),
-            next_us: self.head.as_ref().map(|it| it.time_us),
+            next_us: self.head.as_ref().map(|it| it.times.commit_us),
         }
     }
 }
@@ -100,6 +106,9 @@ impl Merge<'_> {
                 .keyspace(name)
                 .ok_or_else(|| RouterError::UnknownDatabase(name.to_owned()))?;
             let before = self.snapshot.as_ref().and_then(|it| it.keyspace(name));
+            if before.is_none_or(|it| it.vschema != keyspace.vschema) {
+                self.rewriter.forget_keys(feed);
+            }
             self.rewriter.reference_tables.follow(before, keyspace);
             let schemas = keyspace.shards.iter().map(|it| it.schema.as_str());
             self.rewriter.direct_changes.follow(schemas);
@@ -112,7 +121,7 @@ impl Merge<'_> {
             self.parts.retain(|set, _| sets.contains(set));
             let is_spread = sets.len() > 1;
             let recent = self.rewriter.recent.take();
-            self.rewriter.recent = is_spread.then(|| recent.unwrap_or_default());
+            self.rewriter.recent = recent.filter(|_| is_spread);
             for set in sets {
                 self.parts.entry(set.clone()).or_insert_with(|| Part {
                     log: Log::new(self.reader, set),
@@ -148,7 +157,7 @@ impl Merge<'_> {
             part.reader.take(&head.event).map_err(unreadable)?;
             let (gtid, has_checksums) = (head.gtid, part.reader.has_checksums());
             self.rewriter
-                .begin(&head.event, (gtid.clone(), head.time_us), has_checksums);
+                .begin(&head.event, (gtid.clone(), head.times), has_checksums);
             let found = part.reader.take(&event).map_err(unreadable)?;
             self.rewriter.take(&found, &event, feed)?;
             self.rewriter.end(feed).map_err(unreadable)?;
@@ -163,7 +172,7 @@ impl Merge<'_> {
         let now_us = UNIX_EPOCH.elapsed().unwrap_or_default().as_micros() as u64;
         for (set, part) in &self.parts {
             if let Some((_, head, _)) = &part.held
-                && is_overdue(head.time_us, now_us)
+                && is_overdue(head.times.commit_us, now_us)
             {
                 return Err(unmatched(set, &head.gtid).into());
             }
@@ -225,29 +234,91 @@ impl Streamer<'_> {
             let Some((_, part)) = waiting.min_by_key(|it| it.0) else {
                 return merge.end();
             };
-            let outcome = match part.head.take() {
-                None => self.read_between(part, read_order, rewriter, feed).await,
-                Some(head) => self.pass_transaction(part, head, rewriter, feed).await,
-            };
-            if let Err(Stop::Lost(why)) = outcome {
-                part.reader = StreamReader::default();
-                if !(part.log.change_source() & rewriter.forget_transaction()) {
-                    self.flush(&mut feed.ready).await?;
-                    return Err(Stop::Lost(format!("{}: {why}", part.log.set)));
-                }
-                rewriter.heartbeat(feed);
-                self.pull(&mut feed.ready, sleep(RETRY_PAUSE)).await?;
-            } else {
-                outcome?;
-            }
+            let (set, times) = (part.log.set.clone(), part.head.as_ref().map(|it| it.times));
+            self.take_turn(&mut merge, (&set, times), feed).await?;
         }
+    }
+
+    /// Sends the next transaction of a replica set if its `times` are known, and else reads towards it.
+    async fn take_turn(
+        &mut self,
+        merge: &mut Merge<'_>,
+        (set, times): (&ReplicaSetName, Option<Times>),
+        feed: &mut Feed,
+    ) -> Result<(), Stop> {
+        let learned = match times {
+            Some(times) => self.look_back(merge, times, feed).await,
+            None => Ok(()),
+        };
+        let rewriter = &mut merge.rewriter;
+        let Some(part) = merge.parts.get_mut(set) else {
+            return Ok(());
+        };
+        let outcome = match (part.head.take(), learned) {
+            (_, Err(stop)) => Err(stop),
+            (None, _) => self.read_between(part, rewriter, feed).await,
+            (Some(head), _) => self.pass_transaction(part, head, rewriter, feed).await,
+        };
+        if let Err(Stop::Lost(why)) = outcome {
+            part.reader = StreamReader::default();
+            if !(part.log.change_source() & rewriter.forget_transaction()) {
+                self.flush(&mut feed.ready).await?;
+                return Err(Stop::Lost(format!("{}: {why}", part.log.set)));
+            }
+            rewriter.heartbeat(feed);
+            self.pull(&mut feed.ready, sleep(RETRY_PAUSE)).await
+        } else {
+            outcome
+        }
+    }
+
+    /// Reads earlier transactions again, if the remembered rows do not reach back far enough for the next one.
+    async fn look_back(
+        &mut self,
+        merge: &mut Merge<'_>,
+        times: Times,
+        feed: &mut Feed,
+    ) -> Result<(), Stop> {
+        let Merge {
+            parts,
+            rewriter,
+            read_order,
+            ..
+        } = merge;
+        if parts.len() > 1 && rewriter.recent.as_ref().is_none_or(|it| !it.reaches(times)) {
+            rewriter.recent = Some(RecentRows::before(
+                times,
+                self.state.stream_client.is_replica,
+            ));
+            parts.values_mut().for_each(|it| it.must_look_back = true);
+        }
+        for part in parts.values_mut().filter(|it| it.must_look_back) {
+            self.read_keys(rewriter, feed).await?;
+            let (past, have) = (
+                part.log.past_at_primary()?,
+                feed.have.subtract(&read_order.passed),
+            );
+            let learning = Box::pin(look_back::learn_rows(&past, (&have, times), rewriter));
+            let passed_switch = self.pull(&mut feed.ready, learning).await??;
+            part.passed_switch = part.passed_switch.take().or(passed_switch);
+            part.must_look_back = false;
+        }
+        Ok(())
+    }
+
+    async fn read_keys(&mut self, rewriter: &mut Rewriter, feed: &mut Feed) -> Result<(), Stop> {
+        if let Some(recent) = rewriter.recent.as_mut().filter(|it| it.keys.is_none()) {
+            let read = async |it: &Inspector<'_>| spanning_keys(it).await.map(Some);
+            recent.keys =
+                Some(Box::pin(self.inspect(&rewriter.keyspace, &mut feed.ready, read)).await?);
+        }
+        Ok(())
     }
 
     /// Reads one event outside a transaction.
     async fn read_between(
         &mut self,
         part: &mut Part<'_>,
-        read_order: &ReadOrder,
         rewriter: &mut Rewriter,
         feed: &mut Feed,
     ) -> Result<(), Stop> {
@@ -262,22 +333,12 @@ impl Streamer<'_> {
                     rewriter
                         .describe(&event, part.reader.has_checksums(), feed)
                         .map_err(unreadable)?;
-                    if part.must_look_back {
-                        let (past, have) = (
-                            part.log.past_at_primary()?,
-                            feed.have.subtract(&read_order.passed),
-                        );
-                        let learning = Box::pin(look_back::learn_rows(&past, &have, rewriter));
-                        part.passed_switch = self.pull(&mut feed.ready, learning).await??;
-                        part.must_look_back = false;
-                    }
                 }
                 Event::Heartbeat => rewriter.heartbeat(feed),
                 Event::Begin(begin) => {
-                    let (gtid, time_us) = (gtid_of(&begin).map_err(unreadable)?, begin.time_us);
                     part.head = Some(Head {
-                        gtid,
-                        time_us,
+                        gtid: gtid_of(&begin).map_err(unreadable)?,
+                        times: Times::of(begin.time_us, part.log.prepared_us),
                         event: event.clone(),
                     });
                 }
@@ -300,7 +361,7 @@ impl Streamer<'_> {
         let is_new = !feed.have.has(&head.gtid.0, head.gtid.1);
         rewriter.begin(
             &head.event,
-            (head.gtid.clone(), head.time_us),
+            (head.gtid.clone(), head.times),
             part.reader.has_checksums(),
         );
         while part.reader.is_inside() {
@@ -322,7 +383,15 @@ impl Streamer<'_> {
                 if let Some(schema) = old_copy_in(&found) {
                     self.check_old_copy(&part.log.set, &schema, &head.gtid)?;
                 }
+                if rewriter.needs_keys(&found) {
+                    self.read_keys(rewriter, feed).await?;
+                }
                 rewriter.take(&found, &event, feed)?;
+                let is_sent = |keyspace: &str, table: &str| {
+                    keyspace.eq_ignore_ascii_case(&rewriter.keyspace)
+                        && rewriter.granted.has_table(table.as_bytes())
+                };
+                self.check_cascades(feed, is_sent).await?;
             }
         }
         if is_new {

@@ -26,7 +26,7 @@ use crate::net::event_loop::share_thread;
 use crate::state::Role;
 
 /// If a log has no source for this long, the client's connection is closed.
-const OUTAGE_MAX: Duration = Duration::from_secs(30);
+pub(super) const OUTAGE_MAX: Duration = Duration::from_secs(30);
 /// Read timeouts: between transactions, when heartbeats arrive, and inside one, where an event may be a gigabyte.
 const SILENCE_MAX: [Duration; 2] = [Duration::from_secs(10), Duration::from_secs(120)];
 /// MySQL's ER_SOURCE_FATAL_ERROR_READING_BINLOG.
@@ -68,6 +68,8 @@ pub struct Log<'a> {
     /// For a committed XA transaction: the events ready to send, the rows being read again, and its last event.
     queue: VecDeque<Bytes>,
     again: Option<(Events, Bytes)>,
+    /// If the current transaction is a branch of an atomic commit: when it was prepared.
+    pub prepared_us: Option<u64>,
     /// When a source last delivered a transaction or a heartbeat.
     pub heard: Instant,
 }
@@ -82,6 +84,7 @@ impl<'a> Log<'a> {
             folder: Folder::default(),
             queue: VecDeque::new(),
             again: None,
+            prepared_us: None,
             heard: Instant::now(),
         }
     }
@@ -102,7 +105,10 @@ impl<'a> Log<'a> {
                 Some(event) => event,
                 None if self.again.is_some() => Box::pin(self.read_again()).await?,
                 None => match self.folder.output.pop_front() {
-                    Some(Folded::Event(event)) => event,
+                    Some(Folded::Event(event)) => {
+                        self.prepared_us = None;
+                        event
+                    }
                     Some(Folded::Commit(commit)) => {
                         Box::pin(self.unfold(*commit, have)).await?;
                         continue;
@@ -276,7 +282,7 @@ impl<'a> Log<'a> {
         Ok(Past {
             shared: self.reader.shared,
             set: self.set.clone(),
-            server: self.servers.as_ref().ok_or_else(no_server)?.primary.clone(),
+            server: self.present_servers().ok_or_else(no_server)?.primary,
         })
     }
 
@@ -292,6 +298,7 @@ impl<'a> Log<'a> {
             None => past.find(&commit.xid, have, &mut self.folder).await?,
         };
         let (head, end) = commit.frame(&branch).map_err(unreadable)?;
+        self.prepared_us = commit.is_of_atomic_commit().then_some(branch.prepared_us);
         self.queue.extend(head);
         match branch.events.take() {
             Some(events) => self.queue.extend(split(events).chain([end])),

@@ -6,20 +6,23 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 use vt_proto::ids::ReplicaSetName;
 use vt_proto::user::User;
 use vt_sql::ddl::NameCase;
 
 use super::feed::Feed;
 use super::fold::Gtid;
-use super::log::{Log, LogRequest, Next};
+use super::log::{Log, LogRequest, Next, OUTAGE_MAX};
 use super::moved::{check_moves, check_old_copy, other_moves};
 use super::{STREAM, Stop, lacks_right};
 use crate::Shared;
 use crate::account::renew_account;
-use crate::backend::Worker;
+use crate::backend::internal::error_of;
+use crate::backend::own_account::OwnAccount;
 use crate::backend::sink::write_within;
+use crate::backend::{Failure, Worker};
+use crate::definitions::{Inspector, cascading_columns};
 use crate::error::RouterError;
 use crate::net::socket::Channel;
 use crate::state::{Database, State};
@@ -133,7 +136,11 @@ impl Streamer<'_> {
                     feed.take(event, &*self.user()?, |schema, gtid| {
                         self.check_old_copy(&log.set, schema, gtid)
                     })?;
-                    continue;
+                    match self.check_cascades(feed, |_, _| true).await {
+                        Ok(()) => continue,
+                        Err(Stop::Lost(why)) => Some(why),
+                        Err(stop) => return Err(stop),
+                    }
                 }
                 Ok(Next::End) => return Ok(()),
                 Ok(Next::NewSource) => None,
@@ -148,6 +155,62 @@ impl Streamer<'_> {
                 None => {}
             }
         }
+    }
+
+    /// Ends the stream if the last event may have cascaded to a table for which `is_sent` holds.
+    pub(super) async fn check_cascades(
+        &mut self,
+        feed: &mut Feed,
+        is_sent: impl Fn(&str, &str) -> bool,
+    ) -> Result<(), Stop> {
+        let cascades = feed.cascades.as_mut();
+        let Some((change, cascades)) = cascades.and_then(|it| Some((it.unchecked.take()?, it)))
+        else {
+            return Ok(());
+        };
+        if !cascades.known.contains_key(&change.keyspace) {
+            let read = async |it: &Inspector<'_>| cascading_columns(it).await;
+            let all = Box::pin(self.inspect(&change.keyspace, &mut feed.ready, read)).await?;
+            cascades.known.insert(change.keyspace.clone(), all);
+        }
+        Ok(change.check(&cascades.known[&change.keyspace], is_sent)?)
+    }
+
+    /// Reads something about the present tables of a keyspace, which may be gone. It tries again until `read` has an answer.
+    pub(super) async fn inspect<T: Default>(
+        &mut self,
+        keyspace: &str,
+        ready: &mut Vec<u8>,
+        read: impl AsyncFn(&Inspector<'_>) -> Result<Option<T>, Failure>,
+    ) -> Result<T, Stop> {
+        let (worker, process) = (self.worker, &Arc::clone(&self.state.process));
+        let reading = async {
+            loop {
+                let snapshot = worker.topology.load();
+                // A server may log the name in lower case.
+                let mut names = snapshot.keyspaces.iter().map(|it| it.name.as_str());
+                let name = names.find(|it| it.eq_ignore_ascii_case(keyspace));
+                let Some(Ok(inspector)) =
+                    name.map(|it| Inspector::new(OwnAccount { worker, process }, it))
+                else {
+                    return T::default();
+                };
+                match read(&inspector).await.map_err(error_of) {
+                    Ok(Some(found)) => return found,
+                    Ok(None) => {}
+                    Err(error) => {
+                        tracing::debug!(%error, keyspace, "a stream cannot read the keys of tables")
+                    }
+                }
+                sleep(RETRY_PAUSE).await;
+            }
+        };
+        let found = self.pull(ready, timeout(OUTAGE_MAX, reading)).await?;
+        found.map_err(|_| {
+            Stop::Lost(format!(
+                "the keys of the tables of {keyspace} cannot be read"
+            ))
+        })
     }
 
     pub(super) fn check_old_copy(

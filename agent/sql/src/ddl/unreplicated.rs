@@ -27,10 +27,9 @@ pub fn settings_of_program(body: &[u8]) -> Vec<&'static str> {
         };
         is_named
             && (words.is_any(before, "SET SESSION LOCAL") || words.symbol(before) == b',')
-            && matches!(
-                items.get(at + 1).map(|it| it.span.of(body)),
-                Some(b"=" | b":=")
-            )
+            && items
+                .get(at + 1)
+                .is_some_and(|it| matches!(body[it.span.start], b'=' | b':'))
     };
     let mut compact = body.to_ascii_lowercase();
     compact.retain(|it| !it.is_ascii_whitespace());

@@ -11,6 +11,7 @@ const POSITION_OFFSET: usize = 13;
 /// The end of the table id, which follows the header in table maps and row events. Two bytes of flags come next.
 const TABLE_ID_END: usize = EVENT_HEADER_LENGTH + 6;
 const FLAG_ENDS_STATEMENT: u8 = 1;
+const FLAG_NO_FOREIGN_KEY_CHECKS: u8 = 2;
 
 /// Sets the length in the header, and appends the checksum.
 pub(super) fn finished(mut event: Vec<u8>, has_checksum: bool) -> Vec<u8> {
@@ -57,6 +58,23 @@ pub fn with_table(
     }
     event.extend(reader.rest());
     Ok(finished(event, has_checksum))
+}
+
+/// Whether a row event was written with `foreign_key_checks`, so that a server which applies it runs cascades.
+#[must_use]
+pub fn checks_foreign_keys(rows: &[u8]) -> bool {
+    rows.get(TABLE_ID_END)
+        .is_some_and(|it| it & FLAG_NO_FOREIGN_KEY_CHECKS == 0)
+}
+
+/// Returns a copy of a row event that a replica applies without `foreign_key_checks`.
+#[must_use]
+pub fn without_foreign_key_checks(rows: &[u8], has_checksum: bool) -> Vec<u8> {
+    let mut rows = content(rows, has_checksum).to_vec();
+    if let Some(flags) = rows.get_mut(TABLE_ID_END) {
+        *flags |= FLAG_NO_FOREIGN_KEY_CHECKS;
+    }
+    finished(rows, has_checksum)
 }
 
 /// A QUERY event with another current schema and text, and with the same session settings.

@@ -1,5 +1,5 @@
-//! Reads the transactions just before a client's position, to learn the rows that they have inserted. The client may
-//! have stopped between the INSERT and the DELETE of a row that changed its replica set.
+//! Reads the transactions just before a client's position, to learn the values of unique keys that they have taken. The
+//! client may have stopped between the change that takes a value and the one that releases it on another replica set.
 
 use vt_proto::gtid::GtidSet;
 use vt_wire::binlog::EventHeader;
@@ -7,15 +7,16 @@ use vt_wire::binlog::request::DumpRequest;
 use vt_wire::binlog::stream::{Begin, Event, StreamReader};
 
 use super::column_switch::Change;
-use super::recent::WINDOW_US;
+use super::holds::WINDOW_US;
+use super::recent::{RecentRows, Times};
 use super::rewrite::Rewriter;
 use crate::stream::feed::Feed;
 use crate::stream::fold::{Folded, Folder, gtid_of, split};
 use crate::stream::past::Past;
 use crate::stream::{Stop, unreadable};
 
-/// The numbers of recent transactions to try rereading. The largest that stays within the time window is used.
-const DEPTHS: [u64; 5] = [10_000, 1_000, 100, 10, 1];
+/// How many transactions are read again if the needed ones are fewer, as far as they lie within the time window.
+const USUAL_DEPTH: u64 = 10_000;
 
 /// The commit time of the oldest transaction in `gtids`.
 async fn first_time(past: &Past<'_>, gtids: &GtidSet) -> Result<u64, Stop> {
@@ -28,29 +29,31 @@ async fn first_time(past: &Past<'_>, gtids: &GtidSet) -> Result<u64, Stop> {
     Ok(0)
 }
 
-/// The transactions to read again, chosen by commit time: GTIDs do not tell which server was the primary last.
-async fn newest(past: &Past<'_>, logged: &GtidSet) -> Result<GtidSet, Stop> {
+/// The transactions to read again, chosen by commit time: GTIDs do not tell which server was the primary last. They
+/// include all since `needed_us`. Also returns a time since which they are complete.
+async fn newest(past: &Past<'_>, logged: &GtidSet, needed_us: u64) -> Result<(GtidSet, u64), Stop> {
     let mut servers = Vec::new();
     for source in logged.sources() {
         let own = logged.of_server(source.uuid());
         servers.push((first_time(past, &own.newest(1)).await?, own));
     }
-    let since = servers
-        .iter()
-        .map(|it| it.0)
-        .max()
-        .unwrap_or(0)
-        .saturating_sub(WINDOW_US);
+    let last_us = servers.iter().map(|it| it.0).max().unwrap_or(0);
+    let since_us = last_us.saturating_sub(WINDOW_US).min(needed_us);
+    let mut oldest_us = servers.iter().map(|it| it.0).min().unwrap_or(u64::MAX);
     let mut wanted = GtidSet::new();
-    for (_, own) in servers.iter().filter(|it| it.0 >= since) {
-        for part in DEPTHS.map(|it| own.newest(it)) {
-            if first_time(past, &part).await? >= since {
-                wanted = wanted.union(&part);
+    for (last_us, own) in servers.iter().filter(|it| it.0 >= since_us) {
+        let (mut depth, mut first_us) = (1, *last_us);
+        while depth < own.count() && (depth < USUAL_DEPTH || first_us >= needed_us) {
+            let time_us = first_time(past, &own.newest(depth * 10)).await?;
+            if time_us < since_us && first_us < needed_us {
                 break;
             }
+            (depth, first_us) = (depth * 10, time_us);
         }
+        wanted = wanted.union(&own.newest(depth));
+        oldest_us = oldest_us.min(first_us);
     }
-    Ok(wanted)
+    Ok((wanted, oldest_us))
 }
 
 /// Passes events through a rewriter to learn their rows, and discards the output.
@@ -59,37 +62,44 @@ struct Learner {
     reader: StreamReader,
     feed: Feed,
     skipped: GtidSet,
-    /// The sequence number, in `RecentRows`, of the first row that this learner recorded.
-    first: u64,
+    /// The client's transactions before those that are read again.
+    earlier: GtidSet,
+    needed_us: u64,
+    time_us: u64,
+    /// What the log has changed before this time is not known.
+    unknown_us: u64,
     last_switch: Option<Change>,
 }
 
 impl Learner {
-    fn forget(&mut self) {
-        if let Some(recent) = &mut self.rewriter.recent {
-            recent.forget_since(self.first);
-        }
-    }
-
     fn take(&mut self, event: &[u8]) -> Result<(), Stop> {
         let has_gap = match self.reader.take(event).map_err(unreadable)? {
             Event::Begin(begin) => {
                 let gtid = gtid_of(&begin).map_err(unreadable)?;
                 let has_gap = self.skipped.has(&gtid.0, gtid.1 - 1);
+                self.time_us = begin.time_us;
+                let times = Times::of(begin.time_us, None);
                 self.rewriter
-                    .begin(event, (gtid, begin.time_us), self.reader.has_checksums());
+                    .begin(event, (gtid, times), self.reader.has_checksums());
                 has_gap
             }
             found => {
                 if let Some(switch) = self.rewriter.column_switch(&found) {
                     self.last_switch = Some(switch.change);
                 }
-                self.rewriter.take(&found, event, &mut self.feed).is_err()
+                let has_failed = self.rewriter.take(&found, event, &mut self.feed).is_err();
+                if has_failed {
+                    self.unknown_us = self.unknown_us.max(self.time_us);
+                }
+                has_failed
             }
         };
         // After a gap, forget the rows learned so far, because the skipped transactions may have changed them.
         if has_gap {
-            self.forget();
+            self.rewriter
+                .recent
+                .iter_mut()
+                .for_each(RecentRows::unlearn);
         }
         self.feed.ready.clear();
         Ok(())
@@ -107,9 +117,22 @@ impl Learner {
                     }
                     Folded::Commit(commit) => commit,
                 };
-                let Some(mut branch) = commit.branch.take() else {
-                    // Skip this XA branch: it has held its row locks since before the remembered rows were inserted.
-                    continue;
+                let mut branch = match commit.branch.take() {
+                    Some(branch) => branch,
+                    // Its rows were locked while the remembered ones were written, but a later part may need them.
+                    None if commit.time_us() >= self.needed_us && commit.is_of_atomic_commit() => {
+                        match past
+                            .find(&commit.xid, &self.earlier, &mut Folder::default())
+                            .await
+                        {
+                            Err(Stop::Refused(_)) => {
+                                self.unknown_us = self.unknown_us.max(commit.time_us());
+                                continue;
+                            }
+                            found => found?,
+                        }
+                    }
+                    None => continue,
                 };
                 let (head, end) = commit.frame(&branch).map_err(unreadable)?;
                 head.iter().try_for_each(|it| self.take(it))?;
@@ -130,30 +153,43 @@ impl Learner {
     }
 }
 
-/// Tells `rewriter` the recently inserted rows. `have` is the client's transactions since shards last moved.
-/// Returns the last change of columns among them.
+/// Tells `rewriter` the recently written rows, so that it can send the transaction with these `times`. `have` is the
+/// client's transactions since shards last moved. Returns the last change of columns among them.
 pub async fn learn_rows(
     past: &Past<'_>,
-    have: &GtidSet,
+    (have, times): (&GtidSet, Times),
     rewriter: &mut Rewriter,
 ) -> Result<Option<Change>, Stop> {
-    let (logged, _) = past.logged_and_archived(have).await?;
-    let wanted = newest(past, &logged).await?;
-    if wanted.is_empty() {
-        return Ok(None);
-    }
+    let (logged, archived) = past.logged_and_archived(have).await?;
+    let (wanted, oldest_us) = newest(past, &logged, times.needed_us()).await?;
     let mut learner = Learner {
         feed: Feed::new(&DumpRequest::default(), 0, false, false).map_err(unreadable)?,
-        first: rewriter.recent.as_ref().map_or(0, |it| it.next),
         rewriter: rewriter.lend_recent(),
         reader: StreamReader::default(),
         skipped: logged.subtract(&wanted),
+        earlier: have.subtract(&wanted),
+        needed_us: times.needed_us(),
+        time_us: 0,
+        unknown_us: if archived.is_empty() {
+            0
+        } else {
+            oldest_us.min(times.commit_us)
+        },
         last_switch: None,
     };
-    let done = learner.read(past, wanted).await;
-    if done.is_err() {
-        learner.forget();
-    }
+    learner
+        .rewriter
+        .recent
+        .iter_mut()
+        .for_each(RecentRows::start_learning);
+    let done = if wanted.is_empty() {
+        Ok(())
+    } else {
+        learner.read(past, wanted).await
+    };
     rewriter.recent = learner.rewriter.recent;
+    if let Some(recent) = &mut rewriter.recent {
+        recent.end_learning(learner.unknown_us);
+    }
     done.map(|()| learner.last_switch)
 }

@@ -1,9 +1,13 @@
 //! Rewrites several servers' transactions into one binary log that has only the keyspace, under its own name. Pure.
 
+use vt_proto::atomic_commit::{DECISIONS, SCHEMA};
 use vt_proto::gtid::GtidSet;
 use vt_proto::workflow::{Mark, SCHEMA_PREFIX};
 use vt_wire::Malformed;
-use vt_wire::binlog::edit::{ChosenTables, at_offset, heartbeat, with_statement, with_table};
+use vt_wire::binlog::edit::{
+    ChosenTables, at_offset, heartbeat, with_statement, with_table, without_foreign_key_checks,
+};
+use vt_wire::binlog::rows::is_insert;
 use vt_wire::binlog::statement::{statement_event, statement_event_with, transaction_settings};
 use vt_wire::binlog::stream::{Event, rotation, without_checksum};
 use vt_wire::binlog::xa::with_length;
@@ -12,21 +16,23 @@ use vt_wire::binlog::{EventHeader, EventType, MAGIC};
 use super::column_switch::ColumnSwitch;
 use super::direct_change::DirectChanges;
 use super::granted::GrantedTables;
-use super::recent::{RecentRows, RowLoss};
+use super::recent::{RecentRows, RowLoss, Times};
 use super::reference_tables::ReferenceTables;
 use crate::error::RouterError;
+use crate::stream::cascades::Cascades;
 use crate::stream::feed::{Feed, HELD_BYTES_MAX, switched};
 use crate::stream::fold::Gtid;
-use crate::stream::{Stop, unreadable};
+use crate::stream::{Stop, is_control, unreadable};
 
 /// The size at which a new log file begins. Offsets in a file have only 32 bits.
 const FILE_BYTES_MAX: u32 = 1 << 30;
 /// The routers' own tables, which clients do not see.
 const HIDDEN_PREFIX: &str = "_vitrail_";
-const CONTROL_WORDS: [&[u8]; 4] = [b"BEGIN", b"COMMIT", b"ROLLBACK", b"SAVEPOINT "];
 const SAVEPOINT_WORDS: [&[u8]; 2] = [b"SAVEPOINT ", b"ROLLBACK TO "];
-const FORGOTTEN: &str = "deletes rows that have moved to another shard, and the router cannot send them again. Start from \
-    a new copy of the data, change sharding keys in smaller transactions, and leave binlog_row_value_options empty";
+const FORGOTTEN: &str = "frees keys that rows of another shard may have taken, and the router cannot send those again. Start from \
+    a new copy of the data, change such keys in smaller transactions, and leave binlog_row_value_options empty";
+const KEY_CHANGED: &str = "frees a key that another shard has taken, and one of the two rows has changed its primary key, which \
+    your replica may have skipped. Start from a new copy of the data";
 const KEY_NOT_LOGGED: &str = "changes rows whose keys may have moved to another shard, and with binlog_row_metadata = MINIMAL \
     the router cannot tell. Set that to FULL on each mysqld, and ten minutes later start from a new copy of the data";
 
@@ -53,7 +59,7 @@ struct Transaction {
 }
 
 pub struct Rewriter {
-    keyspace: String,
+    pub keyspace: String,
     pub reference_tables: ReferenceTables,
     pub granted: GrantedTables,
     pub direct_changes: DirectChanges,
@@ -177,9 +183,9 @@ impl Rewriter {
         }
     }
 
-    pub fn begin(&mut self, gtid_event: &[u8], (gtid, time_us): (Gtid, u64), has_checksums: bool) {
+    pub fn begin(&mut self, gtid_event: &[u8], (gtid, times): (Gtid, Times), has_checksums: bool) {
         if let Some(recent) = &mut self.recent {
-            recent.begin(time_us);
+            recent.begin(times);
         }
         self.open = Transaction {
             gtid: Some(gtid),
@@ -197,7 +203,7 @@ impl Rewriter {
     pub fn take(&mut self, found: &Event<'_>, event: &[u8], feed: &mut Feed) -> Result<(), Stop> {
         let events = match found {
             Event::Table { schema, table } => {
-                return self.take_table(schema, table, event);
+                return self.take_table((schema, table), event, feed);
             }
             Event::Statement { schemas, text } => {
                 // DDL may remove remembered rows. Skip a workflow's internal renames, which leave rows in their shards.
@@ -206,8 +212,10 @@ impl Rewriter {
                 {
                     recent.take_statement(schemas, text);
                 }
-                if Mark::of(text).is_none() && !CONTROL_WORDS.iter().any(|it| text.starts_with(it))
-                {
+                if !is_control(text) {
+                    self.forget_keys(feed);
+                }
+                if Mark::of(text).is_none() && !is_control(text) {
                     self.direct_changes.take_statement(schemas, text);
                 }
                 let own = self.statement(schemas, text, event)?;
@@ -217,7 +225,7 @@ impl Rewriter {
                 }
                 Vec::from_iter(own)
             }
-            Event::Inside => self.rows(event)?,
+            Event::Inside => self.rows(event, feed)?,
             _ => Vec::new(),
         };
         self.open.held_bytes += events.iter().map(Vec::len).sum::<usize>();
@@ -229,7 +237,29 @@ impl Rewriter {
         Ok(())
     }
 
-    fn take_table(&mut self, schema: &[u8], table: &[u8], map: &[u8]) -> Result<(), Stop> {
+    /// Has the keys of the tables read again before they are next needed.
+    pub fn forget_keys(&mut self, feed: &mut Feed) {
+        self.recent.iter_mut().for_each(RecentRows::forget_keys);
+        feed.cascades.iter_mut().for_each(Cascades::forget_keys);
+    }
+
+    /// Whether the keyspace's unique keys must be read before this event is taken.
+    pub fn needs_keys(&self, found: &Event<'_>) -> bool {
+        matches!(found, Event::Table { schema, .. } if self.is_first_shard(schema).is_some())
+    }
+
+    fn take_table(
+        &mut self,
+        (schema, table): (&[u8], &[u8]),
+        map: &[u8],
+        feed: &mut Feed,
+    ) -> Result<(), Stop> {
+        // Each part of an atomic commit ends with a row in this table.
+        if let Some(recent) = &self.recent
+            && (schema, table) == (SCHEMA.as_bytes(), DECISIONS.as_bytes())
+        {
+            recent.check_part().map_err(|it| self.error_of(&it))?;
+        }
         // Recognize a workflow's transaction by its first row, which is always in the workflow's own schema.
         self.open.is_copy |= !self.open.has_rows && schema.starts_with(SCHEMA_PREFIX.as_bytes());
         let Some(is_first) = self.is_first_shard(schema) else {
@@ -244,6 +274,9 @@ impl Rewriter {
         if !self.open.is_copy {
             self.direct_changes.check_rows(schema, table)?;
         }
+        if let Some(cascades) = feed.cascades.as_mut().filter(|_| !self.open.is_copy) {
+            cascades.take_table(map);
+        }
         let name = (self.keyspace.as_bytes(), table);
         let map = with_table(map, name, self.open.has_checksums).map_err(unreadable)?;
         if let Some(recent) = &mut self.recent {
@@ -253,7 +286,7 @@ impl Rewriter {
         self.open.tables.choose(map).map_err(unreadable)
     }
 
-    fn rows(&mut self, event: &[u8]) -> Result<Vec<Vec<u8>>, Stop> {
+    fn rows(&mut self, event: &[u8], feed: &mut Feed) -> Result<Vec<Vec<u8>>, Stop> {
         match EventHeader::parse(event).map_err(unreadable)?.kind {
             EventType::XID => Ok(vec![event.to_vec()]),
             EventType::TRANSACTION_PAYLOAD => Err(RouterError::Stream(
@@ -263,30 +296,34 @@ impl Rewriter {
             kind => {
                 self.open.has_rows |= kind.has_rows();
                 let chosen = self.open.tables.statement(event, self.open.has_checksums).map_err(unreadable)?;
-                match chosen.filter(|_| !self.open.is_copy) {
-                    Some(own) => Ok(own.into_iter().chain(self.repeated_rows(event)?).collect()),
-                    None => Ok(Vec::new()),
+                let (Some([map, mut rows]), sums) = (chosen.filter(|_| !self.open.is_copy), self.open.has_checksums) else {
+                    return Ok(Vec::new());
+                };
+                feed.cascades.iter_mut().for_each(|it| it.take_rows(event, sums));
+                let Some(recent) = &mut self.recent else {
+                    return Ok(vec![map, rows]);
+                };
+                let repeated = recent.take_rows(event, sums).map_err(|it| self.error_of(&it))?;
+                // An early INSERT displaces a row at a replica, which must not delete that row's children too.
+                if is_insert(event) {
+                    rows = without_foreign_key_checks(&rows, sums);
                 }
+                Ok([map, rows].into_iter().chain(repeated).collect())
             }
         }
     }
 
-    fn repeated_rows(&mut self, event: &[u8]) -> Result<Vec<Vec<u8>>, RouterError> {
-        let Some(recent) = &mut self.recent else {
-            return Ok(Vec::new());
+    fn error_of(&self, loss: &RowLoss) -> RouterError {
+        let mut gtid = GtidSet::new();
+        if let Some((source, number)) = self.open.gtid.clone() {
+            gtid.add(source, number, number);
+        }
+        let reason = match loss {
+            RowLoss::Forgotten => FORGOTTEN,
+            RowLoss::KeyNotLogged => KEY_NOT_LOGGED,
+            RowLoss::KeyChanged => KEY_CHANGED,
         };
-        let rows = recent.take_rows(event, self.open.has_checksums);
-        rows.map_err(|loss| {
-            let mut gtid = GtidSet::new();
-            if let Some((source, number)) = self.open.gtid.clone() {
-                gtid.add(source, number, number);
-            }
-            let reason = match loss {
-                RowLoss::Forgotten => FORGOTTEN,
-                RowLoss::KeyNotLogged => KEY_NOT_LOGGED,
-            };
-            RouterError::Stream(format!("transaction {gtid} {reason}"))
-        })
+        RouterError::Stream(format!("transaction {gtid} {reason}"))
     }
 
     /// Rewrites a statement event. DDL runs in every shard, and the client gets only the first shard's.
@@ -300,7 +337,7 @@ impl Rewriter {
         if self.open.is_copy && SAVEPOINT_WORDS.iter().any(|it| text.starts_with(it)) {
             return Ok(None);
         }
-        if CONTROL_WORDS.iter().any(|it| text.starts_with(it)) {
+        if is_control(text) {
             // The sql_mode also decides how the name of a savepoint is quoted.
             let settings = transaction_settings(event).map_err(unreadable)?;
             let text = String::from_utf8_lossy(text);
@@ -401,6 +438,7 @@ impl Rewriter {
         }
         self.send(feed)?;
         self.open = Transaction::default();
+        feed.cascades.iter_mut().for_each(Cascades::end_transaction);
         if self.offset > FILE_BYTES_MAX {
             self.begin_file(feed)
         } else {

@@ -18,7 +18,9 @@ const ROWS_HEADER: [u8; 4] = [3, 0, 2, 0];
 #[derive(Debug, PartialEq, Eq)]
 pub struct KeyedTable {
     map: TableMap,
+    /// All columns, if the table has no primary key.
     key: Vec<usize>,
+    names: Vec<Vec<u8>>,
     /// The table map without header and checksum.
     body: Vec<u8>,
 }
@@ -41,7 +43,7 @@ fn is_set(bits: &[u8], at: usize) -> bool {
 #[derive(Debug)]
 pub enum PrimaryKey {
     Listed(KeyedTable),
-    Absent,
+    Absent(KeyedTable),
     /// The table may have one, but `binlog_row_metadata` was MINIMAL.
     NotLogged,
 }
@@ -52,10 +54,12 @@ impl KeyedTable {
         let mut reader = body(event, has_checksum)?;
         let (body, map) = (reader.rest().to_vec(), TableMap::read(&mut reader)?);
         reader.take(map.sizes.len().div_ceil(8))?;
-        let (mut key, mut has_names) = (Vec::new(), false);
+        let (mut key, mut names) = (Vec::new(), Vec::new());
         while !reader.is_empty() {
             let (kind, mut field) = (reader.u8()?, PayloadReader::new(reader.lenenc_bytes()?));
-            has_names |= kind == COLUMN_NAMES;
+            while kind == COLUMN_NAMES && !field.is_empty() {
+                names.push(field.lenenc_bytes()?.to_vec());
+            }
             while matches!(kind, PRIMARY_KEY | PRIMARY_KEY_WITH_PREFIXES) && !field.is_empty() {
                 key.push(field.lenenc()? as usize);
                 if kind == PRIMARY_KEY_WITH_PREFIXES {
@@ -63,11 +67,41 @@ impl KeyedTable {
                 }
             }
         }
-        Ok(match (key.is_empty(), has_names) {
-            (false, _) => PrimaryKey::Listed(Self { map, key, body }),
-            (true, true) => PrimaryKey::Absent,
-            (true, false) => PrimaryKey::NotLogged,
+        let mut table = Self {
+            map,
+            key,
+            names,
+            body,
+        };
+        Ok(if !table.key.is_empty() {
+            PrimaryKey::Listed(table)
+        } else if table.names.is_empty() {
+            PrimaryKey::NotLogged
+        } else {
+            table.key.extend(0..table.column_count());
+            PrimaryKey::Absent(table)
         })
+    }
+
+    fn column_count(&self) -> usize {
+        self.map.sizes.len()
+    }
+
+    /// The number of the column with this name.
+    #[must_use]
+    pub fn position(&self, name: &[u8]) -> Option<usize> {
+        self.names
+            .iter()
+            .position(|it| it.eq_ignore_ascii_case(name))
+    }
+
+    /// The bytes of a stored string, without its length. `None` for a column of another type, such as ENUM.
+    #[must_use]
+    pub fn string<'a>(&self, column: usize, stored: &'a [u8]) -> Option<&'a [u8]> {
+        match self.map.sizes.get(column)? {
+            Size::Prefixed(width) => stored.get(*width..),
+            Size::Fixed(_) => None,
+        }
     }
 
     /// The number by which a row event refers to its table map.
