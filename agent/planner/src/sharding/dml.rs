@@ -5,6 +5,7 @@ pub mod column_values;
 pub mod computed_values;
 pub mod copies;
 pub mod enum_errors;
+pub mod hidden_rows;
 pub mod in_place;
 pub mod insert;
 pub mod insert_batches;

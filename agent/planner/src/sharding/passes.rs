@@ -31,6 +31,7 @@ mod update_delete;
 pub mod variables;
 mod views;
 mod vindex_table;
+mod with_names;
 
 use self::pass::PassFunction::{Change, Insert, Query, Tables, Text, Values};
 use self::pass::PassOption::{NotAfter, Once, Optional, Outermost};
@@ -41,6 +42,7 @@ pub const PASSES: &[Pass] = &[
     pass("next_value", Text(sequence::next_value)),
     PLAIN_SYNTAX,
     pass("version_comments", Text(all_statements::version_comments)),
+    pass("with_names", Text(with_names::run)),
     pass("vindex_table", Text(vindex_table::run)),
     REFERENCE_SOURCES,
     CATALOG,
@@ -58,7 +60,6 @@ pub const PASSES: &[Pass] = &[
     pass("queue_comments", Query(skip_locked::version_comments)),
     pass("skip_locked", Query(skip_locked::run)).with(&[Once]),
     pass("named_locks", Query(query::named_locks)),
-    pass("rollups", Query(query::rollups)),
     pass("printed_numbers", Query(printed_numbers::run)).with(&[Once]),
     pass("repeated_hour", Query(query::repeated_hour)),
     pass("constants", Query(constants::run)),

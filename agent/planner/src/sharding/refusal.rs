@@ -58,6 +58,8 @@ pub enum Refusal {
     ReadsTarget(String),
     #[error("Field '{0}' doesn't have a default value")]
     NoDefault(String),
+    #[error("REPLACE cannot be executed as it requires deleting rows that are not in the view")]
+    HiddenRows,
     #[error("Key '{key}' doesn't exist in table '{table}'")]
     NoSuchKey { key: String, table: String },
     #[error(
@@ -200,6 +202,7 @@ impl Refusal {
             Refusal::ReadsTarget(_) => 1093,
             Refusal::NoSuchKey { .. } => 1176,
             Refusal::NoDefault(_) => 1364,
+            Refusal::HiddenRows => 3059,
             Refusal::Unrouted(_) | Refusal::UnknownTable { .. } | Refusal::StrayRows { .. } => 1146,
             Refusal::NullKey(_) | Refusal::NullLookup { .. } => 1048,
             Refusal::TooManyRows { .. }
@@ -229,6 +232,8 @@ impl Refusal {
             Refusal::KeyTooLong(_) => b"22001",
             Refusal::OutOfRange { .. } => b"22003",
             Refusal::ReadsTarget(_)
+            | Refusal::NoDefault(_)
+            | Refusal::HiddenRows
             | Refusal::Overtaken
             | Refusal::UnsafeUpdate
             | Refusal::RowsMoved(_)

@@ -140,9 +140,18 @@ pub fn has_row(
     condition: &[u8],
 ) -> Result<bool, Refusal> {
     let name = qualified(table.keyspace.name, &table.name);
+    has_row_in(statement, &name, condition)
+}
+
+/// Like `has_row`, for the text of a FROM clause.
+pub fn has_row_in(
+    statement: &Statement<'_>,
+    from: &[u8],
+    condition: &[u8],
+) -> Result<bool, Refusal> {
     let sql = [
         b"SELECT 1 FROM ",
-        &name[..],
+        from,
         b" WHERE ",
         condition,
         b" FOR UPDATE",

@@ -20,7 +20,7 @@ use crate::sharding::dml::insert::Insert;
 use crate::sharding::dml::insert_rows::{Duplicates, InsertRows};
 use crate::sharding::dml::skipped_row::{self, Duplicate};
 use crate::sharding::dml::upsert_update::UpsertUpdate;
-use crate::sharding::dml::{computed_values, enum_errors, keyspace_ids, stored_value};
+use crate::sharding::dml::{computed_values, enum_errors, hidden_rows, keyspace_ids, stored_value};
 use crate::sharding::lookup::consistent::ConsistentLookup;
 use crate::sharding::plan::query::{Item, Query};
 use crate::sharding::plan::{Answer, Route, StepKind, WriteStep};
@@ -63,6 +63,9 @@ pub fn may_be_elsewhere(
     let kind = kind(insert);
     if kind == Kind::Fails || insert.vschema.owned_lookups().next().is_some() {
         return Ok(kind != Kind::Fails);
+    }
+    if hidden_rows::condition(insert.statement).is_some() {
+        return Ok(true);
     }
     if insert.table.keyspace.shards.len() < 2 {
         return Ok(false);
@@ -148,6 +151,7 @@ pub fn conflicts(insert: &Insert<'_, '_>, given: &mut InsertRows<'_>) -> PassRes
         };
         return Ok(Unchanged);
     };
+    hidden_rows::check(insert, &conflicts.condition(insert))?;
     match kind(insert) {
         Kind::Fails | Kind::Yields => planned(Route::Steps(skipped_row::steps(insert, first)?)),
         Kind::Takes if keys.len() == 1 && stays_in_place(insert, given, &conflicts)? => {

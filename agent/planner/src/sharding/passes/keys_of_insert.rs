@@ -8,6 +8,7 @@ use vt_sql::{
 use super::pass::{PassOutcome::Unchanged, PassResult, planned, rewritten};
 use crate::sharding::dml::column_values::{keeps_value, with_default};
 use crate::sharding::dml::computed_values;
+use crate::sharding::dml::hidden_rows;
 use crate::sharding::dml::insert::Insert;
 use crate::sharding::dml::insert_rows::{Duplicates, InsertRows};
 use crate::sharding::keys::duties::{Duties, Event, take_over};
@@ -119,6 +120,9 @@ impl<'s, 'a> KeyedInsert<'s, 'a> {
 
 /// Whether the router must see the rows of the statement, so that no server can run its query and store them alone.
 pub fn needs_rows(insert: &Insert<'_, '_>) -> Result<bool, Refusal> {
+    if hidden_rows::condition(insert.statement).is_some() {
+        return Ok(true);
+    }
     let Some(keyed) = KeyedInsert::of(insert)? else {
         return Ok(false);
     };

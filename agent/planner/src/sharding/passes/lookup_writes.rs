@@ -12,14 +12,14 @@ use super::pass::{PassOutcome::Unchanged, PassResult, nested_writes};
 use crate::sharding::context::Statement;
 use crate::sharding::dml::by_key::{Change, MatchedRow, assigned};
 use crate::sharding::dml::insert::Insert;
-use crate::sharding::dml::insert_rows::InsertRows;
+use crate::sharding::dml::insert_rows::{InsertRows, Value};
 use crate::sharding::lookup::consistent::ConsistentLookup;
 use crate::sharding::lookup::{deletion, entry, insertion};
 use crate::sharding::plan::entries::Entry;
 use crate::sharding::plan::{StepKind, WriteStep};
 use crate::sharding::refusal::{Refusal, construct};
 use crate::sharding::sql::literal::adjusted;
-use crate::sharding::table::{RoutedTable, keys, only_changed};
+use crate::sharding::table::{RoutedTable, details, keys, only_changed};
 
 /// The steps that insert the lookup entries for new rows.
 pub fn inserted(
@@ -30,6 +30,7 @@ pub fn inserted(
     let statement = insert.statement;
     let mut steps = Vec::new();
     for (vindex, lookup) in insert.vschema.owned_lookups() {
+        check_defaults(insert, given)?;
         let mut entries = Vec::new();
         for (row, id) in given.rows.iter().zip(ids) {
             let values = vindex.columns.iter().map(|column| {
@@ -57,6 +58,26 @@ pub fn inserted(
         steps.extend(with_key_name(statement, insert.table, vindex, new)?);
     }
     Ok(steps)
+}
+
+/// MySQL reports a missing value before any duplicate. The entries are stored before the row, and could fail first.
+fn check_defaults(insert: &Insert<'_, '_>, given: &InsertRows<'_>) -> Result<(), Refusal> {
+    let (statement, tree) = (insert.statement, insert.statement.tree);
+    let columns = insert.table.columns(statement).iter();
+    // An ENUM without a default gets its first member.
+    let required = columns.filter(|it| it.lacks_default && !it.is_generated && !it.is_enum());
+    for column in required.filter(|_| insert.is_strict()) {
+        let is_missing = |row| match given.value(row, &column.name) {
+            Value::Given(node) => tree.kind(node) == NodeKind::Default,
+            Value::Default(_) => true,
+        };
+        if given.rows.iter().any(is_missing)
+            && !details(statement, insert.table)?.is_set_by_trigger(&column.name)
+        {
+            return Err(Refusal::NoDefault(column.name.clone()));
+        }
+    }
+    Ok(())
 }
 
 /// Makes a duplicate in the lookup table an error of the owner's unique key on the same columns, if it has one.

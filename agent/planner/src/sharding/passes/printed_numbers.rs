@@ -1,5 +1,10 @@
 //! Numbers that a function reads as strings. A union of shards drops ZEROFILL, so the function would miss the zeros. And
 //! a temporary table has room for only 22 of the 24 characters that a DOUBLE can have.
+//!
+//! CASE, IF() and NULLIF() pass on the text of the value that they choose, even if their type is DECIMAL: the zeros of a
+//! ZEROFILL column, and the bytes of a BIT. If a temporary table stores their result, it has the digits of that type instead.
+
+use std::collections::BTreeSet;
 
 use vt_sql::{
     splice::{Splices, filled},
@@ -9,14 +14,15 @@ use vt_sql::{
 use super::pass::{PassOutcome::Unchanged, PassResult, rewritten};
 use crate::sharding::catalog::column::{Column, ColumnKind};
 use crate::sharding::context::Statement;
-use crate::sharding::refusal::construct;
 use crate::sharding::route::derived::TableColumn;
 use crate::sharding::select::reduce::is_spread;
-use crate::sharding::sql::select_item::keep_names;
+use crate::sharding::sql::select_item::{keep_names, value_of};
 use crate::sharding::table::RoutedTable;
 
 /// The words with which CAST and CONVERT make a string.
 const TO_STRING: [&str; 4] = ["BINARY", "CHAR", "NCHAR", "USING"];
+const TO_STRINGS: &str = "BIN CONCAT CONCAT_WS CONV DATE_FORMAT ELT FORMAT GROUP_CONCAT HEX LCASE LEFT LOWER LPAD LTRIM MD5 MID \
+    REPEAT REPLACE REVERSE RIGHT RPAD RTRIM SUBSTR SUBSTRING SUBSTRING_INDEX TRIM UCASE UPPER";
 const ALL: &[usize] = &[];
 /// The functions that read arguments as strings, and the positions of those arguments.
 const OF_STRINGS: [(&str, &[usize]); 5] = [
@@ -43,18 +49,23 @@ pub fn run<'a>(statement: &Statement<'a>, all: &mut [RoutedTable<'a>]) -> PassRe
     // The rows of an inner query pass through a derived table even if they come from one shard.
     let (pads, widens) = (is_spread(all), statement.catalog.is_inner_query());
     let mut columns = all.iter().flat_map(|it| it.columns(statement));
-    if !columns.any(|it| pads && it.padded_width().is_some() || (pads || widens) && is_double(it)) {
+    let has_own_text = |it: &Column| it.padded_width().is_some() || it.kind == ColumnKind::Bit;
+    if !columns.any(|it| pads && has_own_text(it) || (pads || widens) && is_double(it)) {
         return Ok(Unchanged);
     }
     let (reader, mut splices) = (Reader { statement, all }, Splices::default());
     let strings = tree.descendants(tree.root());
-    for node in strings.flat_map(|it| reader.read_as_strings(it)) {
-        let node = tree.bare(node);
-        if pads && reader.may_pass_zeros_on(node) {
-            return construct(
-                "a CASE of numbers with a ZEROFILL column, read as a string over several shards; write CONCAT() around that column",
-            );
+    let strings = strings.flat_map(|it| reader.read_as_strings(it));
+    let strings = BTreeSet::from_iter(strings.flat_map(|it| reader.chosen(it)));
+    let lists = statement.names.blocks.iter().filter(|_| pads);
+    for item in lists.flat_map(|it| tree.items(it.node, NodeKind::SelectList)) {
+        let value = value_of(tree, item);
+        if reader.needs_own_digits(value) && reader.read_as_strings(value).is_empty() {
+            splices.insert(tree.span(value).start, "COALESCE(");
+            splices.insert(tree.span(value).end, ")");
         }
+    }
+    for node in strings {
         let width = reader.column(node).and_then(Column::padded_width);
         if let Some(width) = width.filter(|_| pads) {
             let number = [statement.text(node), b" + 0"].concat();
@@ -102,13 +113,15 @@ impl<'a> Reader<'_, 'a> {
         let tree = self.statement.tree;
         let is_string = |node: NodeId| match tree.kind(node) {
             NodeKind::Literal(Literal::Text | Literal::JoinedText) => true,
-            NodeKind::Call { .. } => self.statement.calls(
-                node,
-                "CONCAT CONCAT_WS LEFT LOWER LPAD REPLACE SUBSTR SUBSTRING TRIM UPPER",
-            ),
-            _ => self.column(node).is_some_and(|it| it.kind.is_string()),
+            NodeKind::Call { .. } => self.statement.calls(node, TO_STRINGS),
+            _ => self
+                .column(node)
+                .is_some_and(|it| it.kind.is_string() || it.has_members()),
         };
-        let has_string = results.iter().any(|it| is_string(tree.bare(*it)));
+        let has_string = results
+            .iter()
+            .flat_map(|it| self.chosen(*it))
+            .any(is_string);
         if has_string { results } else { Vec::new() }
     }
 
@@ -119,17 +132,51 @@ impl<'a> Reader<'_, 'a> {
         arms.filter_map(|it| tree.children(it).last()).collect()
     }
 
-    /// Whether the node is a CASE of numbers with a ZEROFILL result. MySQL prints the zeros if its type is DECIMAL.
-    fn may_pass_zeros_on(&self, node: NodeId) -> bool {
-        let tree = self.statement.tree;
-        let is_padded = |it: &NodeId| {
-            self.column(tree.bare(*it))
-                .and_then(Column::padded_width)
-                .is_some()
+    /// The values of which a CASE, IF() or NULLIF() returns one, through any depth of these. Otherwise the node itself.
+    fn chosen(&self, node: NodeId) -> Vec<NodeId> {
+        let (statement, tree) = (self.statement, self.statement.tree);
+        let node = tree.bare(node);
+        // NULLIF() also compares its value, and would compare a printed one with a string as text.
+        let is_number = |it: NodeId| {
+            let kind = self.column(tree.bare(it)).map(|it| it.kind);
+            tree.kind(it) == NodeKind::Literal(Literal::Number)
+                || matches!(kind, Some(ColumnKind::Integer { .. } | ColumnKind::Decimal))
         };
-        tree.kind(node) == NodeKind::Case
-            && self.results_of_case(node).iter().any(is_padded)
-            && self.read_as_strings(node).is_empty()
+        let results = match tree.kind(node) {
+            NodeKind::Case => self.results_of_case(node),
+            _ if statement.calls(node, "IF") => tree.children(node).skip(2).collect(),
+            _ if statement.calls(node, "NULLIF")
+                && tree.children(node).last().is_some_and(is_number) =>
+            {
+                tree.children(node).skip(1).take(1).collect()
+            }
+            _ => return vec![node],
+        };
+        results.into_iter().flat_map(|it| self.chosen(it)).collect()
+    }
+
+    /// Whether a selected choice must have the digits of its type, as it has on one server if that stores the result. A
+    /// ZEROFILL would otherwise have neither those nor its zeros. A BIT would come as bytes where only one server's plan
+    /// for a join or for groups has a temporary table.
+    fn needs_own_digits(&self, node: NodeId) -> bool {
+        let Statement { tree, names, .. } = self.statement;
+        let mut values = self.chosen(node);
+        values.retain(|it| tree.kind(*it) != NodeKind::Literal(Literal::Null));
+        let columns = Vec::from_iter(values.iter().filter_map(|it| self.column(*it)));
+        let bits = columns
+            .iter()
+            .filter(|it| it.kind == ColumnKind::Bit)
+            .count();
+        let has = |is_it: fn(NodeKind) -> bool| {
+            let mut nodes = tree.descendants(tree.root());
+            nodes.any(|it| is_it(tree.kind(it)))
+        };
+        let may_be_stored = || {
+            names.tables.len() > 1 && has(|it| it == NodeKind::OrderBy)
+                || has(|it| matches!(it, NodeKind::GroupBy { .. }))
+        };
+        values.len() > 1 && columns.iter().any(|it| it.padded_width().is_some())
+            || (1..values.len()).contains(&bits) && may_be_stored()
     }
 
     /// The children or grandchildren of a node that it reads as strings.

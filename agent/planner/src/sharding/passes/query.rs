@@ -6,7 +6,7 @@ use crate::sharding::plan::Route;
 use crate::sharding::refusal::construct;
 use crate::sharding::select::target::Target;
 use crate::sharding::select::{
-    automatic_keys, hidden_members, hints, lists, reduce, repeated_hour, stored_dates, workarounds,
+    automatic_keys, hidden_members, hints, lists, reduce, repeated_hour, stored_dates,
 };
 use crate::sharding::table::RoutedTable;
 
@@ -27,13 +27,6 @@ pub fn named_locks<'a>(statement: &Statement<'a>, all: &mut [RoutedTable<'a>]) -
     } else {
         Ok(Unchanged)
     }
-}
-
-pub fn rollups<'a>(statement: &Statement<'a>, all: &mut [RoutedTable<'a>]) -> PassResult {
-    if !reduce::is_spread(all) {
-        return Ok(Unchanged);
-    }
-    rewritten(workarounds::with_derived_rollups(statement, all))
 }
 
 pub fn automatic_keys<'a>(statement: &Statement<'a>, all: &mut [RoutedTable<'a>]) -> PassResult {

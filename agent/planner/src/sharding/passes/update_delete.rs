@@ -104,14 +104,6 @@ pub fn check_targets(statement: &Statement<'_>) -> Result<(), Refusal> {
     {
         return Ok(());
     }
-    let is_derived = |table: &TableUse| {
-        tree.descendants(tree.root()).any(|it| {
-            matches!(
-                tree.kind(it),
-                NodeKind::Derived { .. } | NodeKind::CommonTable
-            ) && tree.span(it).contains(tree.span(table.node))
-        })
-    };
     for target in names.tables.iter().filter(|it| it.changes) {
         let Some((name, alias)) = stored(target) else {
             continue;
@@ -124,13 +116,18 @@ pub fn check_targets(statement: &Statement<'_>) -> Result<(), Refusal> {
             continue;
         }
         let is_same = |it: &TableUse| {
-            stored(it).is_some_and(|it| it.0 == name && (!is_insert || it.1 == alias))
+            let keyspace = catalog.keyspace(Some(name.0.as_bytes()));
+            let are_same =
+                |one: &[u8], other: &[u8]| keyspace.is_some_and(|it| it.is_same_table(one, other));
+            stored(it).is_some_and(|it| {
+                it.0.0 == name.0
+                    && are_same(&it.0.1, &name.1)
+                    && (!is_insert || are_same(&it.1, &alias))
+            })
         };
-        if names
-            .tables
-            .iter()
-            .any(|it| it.block != target.block && is_same(it) && !is_derived(it))
-        {
+        if names.tables.iter().any(|it| {
+            it.block != target.block && is_same(it) && !is_in_derived_table(statement, it)
+        }) {
             return Err(Refusal::ReadsTarget(
                 String::from_utf8_lossy(&alias).into_owned(),
             ));
@@ -198,4 +195,14 @@ fn is_same(statement: &Statement<'_>, used: &RoutedTable<'_>, column: &str, valu
             Value::Constant(old) => statement.literals().read(old, kind.kind) == new,
             _ => false,
         })
+}
+
+fn is_in_derived_table(statement: &Statement<'_>, table: &TableUse) -> bool {
+    let tree = statement.tree;
+    tree.descendants(tree.root()).any(|it| {
+        matches!(
+            tree.kind(it),
+            NodeKind::Derived { .. } | NodeKind::CommonTable
+        ) && tree.span(it).contains(tree.span(table.node))
+    })
 }

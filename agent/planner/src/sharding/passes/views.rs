@@ -17,16 +17,18 @@ use super::pass::{PassOutcome::Unchanged, PassResult, rewritten};
 use super::update_delete::check_targets;
 use crate::sharding::catalog::details::View;
 use crate::sharding::context::Statement;
+use crate::sharding::dml::hidden_rows;
 use crate::sharding::refusal::{Refusal, construct};
 use crate::sharding::route::derived::table_name;
 use crate::sharding::select::listing::{combines_rows, outermost_block};
 use crate::sharding::select::needed_columns::may_read;
 use crate::sharding::select::scan::lock;
 use crate::sharding::sql::select_item::{keep_names, value_of};
-use crate::sharding::table::{RoutedTable, details, kept_view, unqualify};
+use crate::sharding::table::{RoutedTable, changed, details, kept_view, unqualify};
 
 /// Replaces each view in the statement by its query. Views inside those queries are replaced in a later run.
 pub fn run<'a>(statement: &Statement<'a>, all: &mut [RoutedTable<'a>]) -> PassResult {
+    check_replace(statement, all)?;
     let (mut splices, mut views) = (Splices::default(), Vec::new());
     for table in all.iter().filter(|it| it.is_view(statement)) {
         let view = details(statement, table)?
@@ -75,6 +77,17 @@ pub fn run<'a>(statement: &Statement<'a>, all: &mut [RoutedTable<'a>]) -> PassRe
     drop_from_locks(statement, &views, &mut splices);
     keep_names(statement.tree, statement.sql, &mut splices);
     rewritten(splices.apply(statement.sql).bytes)
+}
+
+/// Refuses a REPLACE that has come through a view with a WHERE, if no later pass would look for the rows that it deletes.
+fn check_replace(statement: &Statement<'_>, all: &[RoutedTable<'_>]) -> Result<(), Refusal> {
+    let is_unchecked = |it: &RoutedTable<'_>| it.is_view(statement) || it.table.is_none();
+    if hidden_rows::condition(statement).is_some() && changed(statement, all).any(is_unchecked) {
+        return construct(
+            "a REPLACE through a view with a WHERE that reads another view, or a table of an unsharded keyspace; write to its base table",
+        );
+    }
+    Ok(())
 }
 
 /// Returns the errors that MySQL has for a view, but not for its query.

@@ -66,12 +66,12 @@ impl TableColumn {
     }
 }
 
-/// A column of a derived table.
-struct Output {
+/// A column of a SELECT's result.
+pub struct Output {
     /// `None` if MySQL generates the column's name.
-    name: Option<Vec<u8>>,
+    pub name: Option<Vec<u8>>,
     /// The column that it is a plain copy of. `None` if it is computed.
-    source: Option<TableColumn>,
+    pub source: Option<TableColumn>,
 }
 
 /// The block of a derived table or common table expression that is a single SELECT.
@@ -141,16 +141,14 @@ pub fn star_columns(
     (!columns.is_empty()).then_some(columns)
 }
 
-fn outputs(
+/// The columns of a block's result. `None` if they cannot be listed.
+pub fn outputs_of(
     statement: &Statement<'_>,
     all: &[RoutedTable<'_>],
-    table: TableId,
+    block: &Block,
 ) -> Option<Vec<Output>> {
-    let Statement {
-        tree, names, sql, ..
-    } = statement;
+    let Statement { tree, sql, .. } = statement;
     let name_of = |node: NodeId| tree.span(node).name_of(sql).into_owned();
-    let block = select_of(statement, table)?;
     let mut outputs = Vec::new();
     for item in tree.children(tree.child(block.node, |it| it == NodeKind::SelectList)?) {
         if tree.kind(item) == NodeKind::Star {
@@ -162,18 +160,32 @@ fn outputs(
             continue;
         }
         let has_name = matches!(tree.kind(item), NodeKind::Aliased | NodeKind::Column);
-        let source = TableColumn::of(statement, value_of(tree, item));
         outputs.push(Output {
             name: tree.children(item).last().filter(|_| has_name).map(name_of),
-            source: source.filter(|it| it.table != table),
+            source: TableColumn::of(statement, value_of(tree, item)),
         });
+    }
+    Some(outputs)
+}
+
+fn outputs(
+    statement: &Statement<'_>,
+    all: &[RoutedTable<'_>],
+    table: TableId,
+) -> Option<Vec<Output>> {
+    let Statement {
+        tree, names, sql, ..
+    } = statement;
+    let mut outputs = outputs_of(statement, all, select_of(statement, table)?)?;
+    for output in &mut outputs {
+        output.source.take_if(|it| it.table == table);
     }
     let Source::Query { definition, .. } = names.table(table).source else {
         return None;
     };
     let renamed = tree.items(definition, NodeKind::Columns);
     for (output, name) in outputs.iter_mut().zip(renamed) {
-        output.name = Some(name_of(name));
+        output.name = Some(tree.span(name).name_of(sql).into_owned());
     }
     Some(outputs)
 }

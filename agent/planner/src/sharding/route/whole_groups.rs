@@ -2,7 +2,7 @@
 //! the sharding key.
 
 use vt_sql::{
-    IgnoreCase,
+    IgnoreCase, Lexer, TokenKind,
     syntax::{
         Literal, NodeId, NodeKind, Tree,
         names::{Block, Owner},
@@ -97,7 +97,7 @@ pub fn key_of(statement: &Statement<'_>, block: &Block, node: NodeId) -> NodeId 
     item.map_or(node, |it| value_of(tree, it))
 }
 
-/// Whether two expressions are equivalent: the same column, or the same text with the same columns.
+/// Whether two expressions are equivalent: the same column, or the same tokens with the same columns.
 pub fn is_same(statement: &Statement<'_>, one: NodeId, other: NodeId) -> bool {
     let Statement {
         tree, names, sql, ..
@@ -112,7 +112,7 @@ pub fn is_same(statement: &Statement<'_>, one: NodeId, other: NodeId) -> bool {
             owner(one) == owner(other) && name(one) == name(other)
         }
         (NodeKind::Column, _) | (_, NodeKind::Column) => false,
-        _ if tree.span(one).of(sql) != tree.span(other).of(sql) => false,
+        _ if !has_same_tokens(statement, one, other) => false,
         _ => {
             let owners = |node| {
                 let columns = tree.descendants(node);
@@ -122,4 +122,22 @@ pub fn is_same(statement: &Statement<'_>, one: NodeId, other: NodeId) -> bool {
             owners(one) == owners(other)
         }
     }
+}
+
+/// Spaces do not matter, nor does letter case outside strings. Names that differ in case may still have other owners.
+fn has_same_tokens(statement: &Statement<'_>, one: NodeId, other: NodeId) -> bool {
+    let tokens = |node| {
+        let text = statement.text(node);
+        let tokens = Lexer::new(text, statement.options).filter(|it| !it.kind.is_trivia());
+        tokens.map(move |it| (it.kind, it.span.of(text)))
+    };
+    let mut others = tokens(other);
+    let is_same = |(kind, text): (TokenKind, &[u8])| {
+        others.next().is_some_and(|(_, it)| {
+            it == text || kind != TokenKind::Text && it.eq_ignore_ascii_case(text)
+        })
+    };
+    statement.tree.kind(one) == statement.tree.kind(other)
+        && tokens(one).all(is_same)
+        && others.next().is_none()
 }

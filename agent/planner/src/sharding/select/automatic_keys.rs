@@ -1,9 +1,9 @@
 //! Works around the automatic indexes that MySQL builds on derived tables. Such an index misses some values of another
-//! type: a string like '1abc' compared with fractional numbers or years, bytes compared with ENUM members, and a BIT
-//! under NOT IN. An expression gets no index, so the column is wrapped in one.
+//! type: a string like '1abc' compared with fractional numbers or years, bytes compared with ENUM members, a string that is
+//! no date compared with zero dates, and a BIT under NOT IN. An expression gets no index, so the column is wrapped in one.
 
 use vt_sql::{
-    splice::Splices,
+    splice::{Splices, filled},
     syntax::{
         NodeId, NodeKind, Operator, Tree,
         names::{Block, ColumnName, Owner, Source, TableId},
@@ -12,6 +12,7 @@ use vt_sql::{
 
 use crate::sharding::catalog::column::ColumnKind;
 use crate::sharding::context::Statement;
+use crate::sharding::route::derived::TableColumn;
 use crate::sharding::sql::clauses::only_block;
 use crate::sharding::sql::select_item::{keep_names, value_of};
 use crate::sharding::table::{RoutedTable, routed};
@@ -135,10 +136,7 @@ impl Lookup {
         if self.is_item {
             splices.insert(tree.span(own).end, after)
         } else {
-            splices.replace(
-                tree.span(name),
-                [statement.text(name), after.as_bytes()].concat(),
-            )
+            splices.replace(tree.span(name), [statement.text(name), &after].concat())
         }
     }
 
@@ -147,8 +145,10 @@ impl Lookup {
         &self,
         statement: &Statement<'_>,
         all: &[RoutedTable<'_>],
-    ) -> Option<(&'static str, &'static str)> {
-        use ColumnKind::{Binary, Bit, Decimal, Double, FixedBinary, Float, Named, Year};
+    ) -> Option<(&'static str, Vec<u8>)> {
+        use ColumnKind::{
+            Binary, Bit, Date, DateTime, Decimal, Double, FixedBinary, Float, Named, Year,
+        };
         let Statement { tree, names, .. } = statement;
         let kind = |node| kind(statement, all, node);
         let table = table_of(statement, self.own)?;
@@ -160,7 +160,15 @@ impl Lookup {
             return None;
         }
         let is_text = |kind: ColumnKind| kind.is_string() || kind == Named;
-        match (kind(self.own), kind(self.other)) {
+        let (before, after) = match (kind(self.own), kind(self.other)) {
+            // Both sides become numbers, so that MySQL can still join them by a hash table.
+            (Some(Date | DateTime), Some(other)) if other.is_string() => Some(("", " + 0")),
+            (Some(own), Some(other @ (Date | DateTime))) if own.is_string() => {
+                let column = TableColumn::of(statement, self.own)?.text(statement);
+                let date = if other == Date { "DATE" } else { "DATETIME(6)" };
+                let after = filled(&format!(" AS {date}) + 0, 0 * LENGTH(?))"), &column);
+                return Some(("IFNULL(CAST(", after));
+            }
             (Some(Bit | Decimal), None) | (Some(Bit), Some(Bit | Decimal | Double | Float)) => {
                 Some(("", " + 0"))
             }
@@ -174,6 +182,7 @@ impl Lookup {
                 kinds.any(is_text).then_some(("COALESCE(", ")"))
             }
             _ => None,
-        }
+        }?;
+        Some((before, after.into()))
     }
 }

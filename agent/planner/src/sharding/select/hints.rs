@@ -57,9 +57,7 @@ pub fn skip_index_dives(part: &mut Part, options: &LexOptions) {
 
 fn add_hints(part: &mut Part, hints: &str, options: &LexOptions) {
     let text = &part.text.bytes;
-    let select =
-        Lexer::new(text, options).find(|it| it.span.of(text).eq_ignore_ascii_case(b"SELECT"));
-    let Some(end) = select.map(|it| it.span.end) else {
+    let Some(end) = end_of_select(text, options) else {
         return;
     };
     // Add no hint if there may be one already: a SELECT allows one hint comment, and one SET_VAR per variable.
@@ -71,4 +69,20 @@ fn add_hints(part: &mut Part, hints: &str, options: &LexOptions) {
         part.text
             .insert(end, format!(" /*+ {hints} */ ").as_bytes());
     }
+}
+
+/// Where the first SELECT ends that is not in a WITH clause. MySQL reads that clause once for each use of its tables, and
+/// would warn of a repeated hint.
+fn end_of_select(text: &[u8], options: &LexOptions) -> Option<usize> {
+    let (mut depth, mut depth_of_with) = (0, None);
+    for token in Lexer::new(text, options) {
+        let is = |word: &str| token.span.of(text).eq_ignore_ascii_case(word.as_bytes());
+        depth += i32::from(is("(")) - i32::from(is(")"));
+        if is("WITH") {
+            depth_of_with.get_or_insert(depth);
+        } else if is("SELECT") && depth_of_with.is_none_or(|it| depth <= it) {
+            return Some(token.span.end);
+        }
+    }
+    None
 }

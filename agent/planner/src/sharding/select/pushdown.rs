@@ -201,7 +201,10 @@ impl<'s, 'a> Pushdown<'s, 'a> {
         // Do not push down a query without ORDER BY over a sorted derived table: MySQL would keep that table's order.
         let inherits_order =
             shape.order.is_none() && shape.form != Form::Groups && orders.any(|it| it.is_some());
-        if inherits_order || !definitions.all(|it| can_run_in_a_shard(statement, it.1)) {
+        if inherits_order
+            || types::would_change_in_union(statement, all, block)
+            || !definitions.all(|it| can_run_in_a_shard(statement, it.1))
+        {
             return None;
         }
         let own = own_nodes(statement.tree, block).into_iter();

@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 
 use vt_sql::{
+    IgnoreCase,
     splice::{Splices, quoted_name},
     syntax::{
         NodeId, NodeKind, Operator,
@@ -14,11 +15,12 @@ use vt_sql::{
 
 use super::columns::ColumnResolver;
 use super::scan::Scan;
+use super::workarounds::selects_of;
 use crate::sharding::catalog::column::{Column, may_change_offset};
 use crate::sharding::context::Statement;
 use crate::sharding::plan::query::{Item, Query, by_set};
 use crate::sharding::refusal::{Refusal, construct};
-use crate::sharding::route::derived::TableColumn;
+use crate::sharding::route::derived::{TableColumn, outputs_of};
 use crate::sharding::route::whole_groups::{group_keys, key_of, own_order};
 use crate::sharding::sql::select_item::value_of;
 use crate::sharding::table::{RoutedTable, routed};
@@ -84,7 +86,7 @@ fn lacks_instant(
 }
 
 /// Refuses a query that compares the values of TIMESTAMP columns with each other, if their local times would mislead it.
-pub fn check(statement: &Statement<'_>, all: &[RoutedTable<'_>]) -> Result<(), Refusal> {
+pub fn check<'a>(statement: &Statement<'a>, all: &[RoutedTable<'a>]) -> Result<(), Refusal> {
     if !is_possible(statement, all) {
         return Ok(());
     }
@@ -97,37 +99,99 @@ pub fn check(statement: &Statement<'_>, all: &[RoutedTable<'_>]) -> Result<(), R
         })?;
         (column.form == Form::Timestamp).then_some((routed(all, table)?, column))
     };
+    let holds = |condition: &str| {
+        let zone = may_change_offset("SESSION");
+        let sql = format!("SELECT 1 FROM DUAL WHERE {zone}{condition}");
+        let rows = statement
+            .questions
+            .rows(Query::new(sql.into(), vec![item("zone")]));
+        rows.map(|it| !it.is_empty())
+    };
     for (nodes, needs_order) in compared(statement) {
         let count = nodes.len();
         let columns = Vec::from_iter(nodes.into_iter().filter_map(timestamp));
         // The shards compare the columns of one row themselves.
         let is_in_a_row = count > 1 && columns.iter().all(|it| it.0.id == columns[0].0.id);
-        if columns.is_empty() || is_in_a_row {
-            continue;
+        if !columns.is_empty() && !is_in_a_row && holds("")? {
+            check_values(statement, columns, needs_order)?;
         }
-        let zone = format!("SELECT 1 FROM DUAL WHERE {}", may_change_offset("SESSION"));
-        let zone = Query::new(zone.into(), vec![item("zone")]);
-        if statement.questions.rows(zone)?.is_empty() {
-            return Ok(());
-        }
-        let mut instants = BTreeMap::new();
-        for (table, column) in columns.into_iter().filter(|it| !it.0.shards.is_empty()) {
-            let mut rows = statement
-                .questions
-                .rows(query(statement, table, column))?
-                .iter();
-            if rows.any(|row| *instants.entry(&row[0]).or_insert(&row[1]) != &row[1])
-                || needs_order && !instants.values().is_sorted_by_key(|it| (it.len(), *it))
-            {
-                return construct(format!(
-                    "a join, GROUP BY or window on column {} over several shards, which has values from both passes of the \
-                     hour that repeats when clocks go back; use SET time_zone = '+00:00'",
-                    column.name
-                ));
-            }
+    }
+    // With NO_ZERO_DATE, a UNION keeps only the local time on one server too.
+    for columns in sorted_in_unions(statement, all) {
+        if holds(" AND NOT FIND_IN_SET(_ascii'NO_ZERO_DATE', @@SESSION.sql_mode)")? {
+            check_values(statement, columns, true)?;
         }
     }
     Ok(())
+}
+
+type Timestamps<'t, 'a> = Vec<(&'t RoutedTable<'a>, &'a Column)>;
+
+/// Fails if two instants of these columns have one local time, or with `needs_order`, local times in the other order.
+fn check_values<'a>(
+    statement: &Statement<'a>,
+    columns: Timestamps<'_, 'a>,
+    needs_order: bool,
+) -> Result<(), Refusal> {
+    let mut instants = BTreeMap::new();
+    for (table, column) in columns.into_iter().filter(|it| !it.0.shards.is_empty()) {
+        let mut rows = statement
+            .questions
+            .rows(query(statement, table, column))?
+            .iter();
+        if rows.any(|row| *instants.entry(&row[0]).or_insert(&row[1]) != &row[1])
+            || needs_order && !instants.values().is_sorted_by_key(|it| (it.len(), *it))
+        {
+            return construct(format!(
+                "a join, GROUP BY, window or sorted UNION on column {} over several shards, which has values from both passes \
+                 of the hour that repeats when clocks go back; use SET time_zone = '+00:00'",
+                column.name
+            ));
+        }
+    }
+    Ok(())
+}
+
+/// For each key in the ORDER BY of a UNION, the TIMESTAMP columns that its branches have there, if their hour may repeat.
+pub fn sorted_in_unions<'t, 'a>(
+    statement: &Statement<'a>,
+    all: &'t [RoutedTable<'a>],
+) -> Vec<Timestamps<'t, 'a>> {
+    let (tree, mut found) = (statement.tree, Vec::new());
+    if !is_possible(statement, all) {
+        return found;
+    }
+    let timestamp = |mut column: TableColumn| {
+        while routed(all, column.table).is_none() {
+            column = column.source(statement, all)?;
+        }
+        let stored = column.stored(statement, all);
+        routed(all, column.table).zip(stored.filter(|it| may_repeat(statement, it)))
+    };
+    for query in tree.descendants(tree.root()) {
+        let mut sorts = tree.items(query, NodeKind::OrderBy).peekable();
+        let selects = sorts.peek().map(|_| selects_of(tree, query));
+        let selects = selects.filter(|it| it.len() > 1).unwrap_or_default();
+        let blocks = selects.iter().filter_map(|select| {
+            let mut blocks = statement.names.blocks.iter();
+            blocks.find(|it| it.node == *select)
+        });
+        let branches = Vec::from_iter(blocks.filter_map(|it| outputs_of(statement, all, it)));
+        for key in sorts.filter_map(|it| tree.children(it).next()) {
+            let number = String::from_utf8_lossy(statement.text(key)).parse::<usize>();
+            let place = number.ok().and_then(|it| it.checked_sub(1)).or_else(|| {
+                let name = statement.column_name(key)?;
+                let mut names = branches.first()?.iter().map(|it| it.name.as_ref());
+                names.position(|it| it.is_some_and(|it| it.eq_ignore_case(&name)))
+            });
+            let sources = branches
+                .iter()
+                .filter_map(|it| it.get(place?)?.source.clone());
+            found.push(Vec::from_iter(sources.filter_map(timestamp)));
+        }
+    }
+    found.retain(|it| !it.is_empty());
+    found
 }
 
 /// The expressions whose values are compared with each other, and whether their order matters.

@@ -44,7 +44,7 @@ impl<'s, 'a> Scan<'s, 'a> {
     pub fn select(&self, list: &[u8], shard: usize, limit: &[u8], inline: bool) -> Vec<u8> {
         let reduction = &self.table.reduction;
         let added = reduction.own(shard).iter().chain(reduction.joined(shard));
-        let added = added.chain(reduction.guards.iter().filter(|_| inline));
+        let added = added.chain(reduction.guards.rows.iter().filter(|_| inline));
         let conditions = self
             .filters(shard, inline)
             .chain(added.map(|it| Cow::from(&it[..])));

@@ -2,27 +2,33 @@
 //! under the default `sql_mode`. A query runs in a lenient mode if that makes no other difference, and otherwise fails at
 //! such a date.
 
+use std::collections::BTreeSet;
+
 use vt_sql::{
     splice::filled,
-    syntax::{NodeId, NodeKind, Operator, names::Block},
+    syntax::{Function, NodeId, NodeKind, Operator, names::Block},
     value::Form,
 };
 
 use super::columns::ColumnResolver;
 use super::needed_columns::needed;
 use super::reduce::is_spread;
+use super::repeated_hour::sorted_in_unions;
 use crate::sharding::catalog::column::Column;
 use crate::sharding::context::Statement;
 use crate::sharding::route::derived::TableColumn;
-use crate::sharding::route::whole_groups::{is_grouped, own_nodes};
+use crate::sharding::route::whole_groups::{is_grouped, is_same, key_of, own_nodes, own_order};
 use crate::sharding::sql::select_item::value_of;
 use crate::sharding::table::RoutedTable;
+use crate::sharding::table::reduction::Guards;
 
 /// The functions whose result depends on `sql_mode` if they get a date with a zero in it.
 const MAKE_DATES: &str = "ADDDATE ADDTIME CAST CONVERT CONVERT_TZ DATE DATE_ADD DATE_SUB EXTRACT FROM_DAYS GREATEST JSON_VALUE \
     LAST_DAY LEAST MOD STR_TO_DATE SUBDATE SUBTIME TIME TIMEDIFF TIMESTAMP TIMESTAMPADD TIMESTAMPDIFF";
 /// Those that do so unless they get a date column.
 const READ_DATES: &str = "DATE_FORMAT DAY DAYOFMONTH HOUR MICROSECOND MINUTE MONTH MONTHNAME QUARTER SECOND TIME_FORMAT YEAR";
+/// Those that may return such a date as it is.
+const PASS_DATES: &str = "ANY_VALUE COALESCE GREATEST IF IFNULL LEAST NULLIF";
 
 /// Whether a literal may be a date with a zero month or day. The plan for it is another.
 pub fn may_have_zero_part(literal: &[u8]) -> bool {
@@ -44,17 +50,15 @@ fn dates<'a>(statement: &Statement<'a>, table: &RoutedTable<'_>) -> Vec<&'a Colu
 }
 
 /// The optimizer hint for the lenient mode.
-pub fn hint(statement: &Statement<'_>, all: &[RoutedTable<'_>]) -> Option<String> {
+pub fn hint<'a>(statement: &Statement<'a>, all: &[RoutedTable<'a>]) -> Option<String> {
     let applies = is_spread(all)
         && all.iter().any(|it| !dates(statement, it).is_empty())
         && can_be_lenient(statement, all);
     applies.then(|| "SET_VAR(sql_mode = 'NO_ENGINE_SUBSTITUTION')".to_owned())
 }
 
-/// Gives each table with dates a condition that fails at such a date, unless the query gets the hint.
-pub fn guard(statement: &Statement<'_>, all: &mut [RoutedTable<'_>]) {
-    const FAILURE: &str =
-        "a stored date that sql_mode forbids; take NO_ZERO_IN_DATE out of sql_mode";
+/// Gives each table with dates the conditions that fail at such a date, unless the query gets the hint.
+pub fn guard<'a>(statement: &Statement<'a>, all: &mut [RoutedTable<'a>]) {
     if !is_spread(all)
         || statement.catalog.is_inner_query()
         || all.iter().all(|it| dates(statement, it).is_empty())
@@ -63,39 +67,133 @@ pub fn guard(statement: &Statement<'_>, all: &mut [RoutedTable<'_>]) {
         return;
     }
     let resolver = ColumnResolver { statement, all };
-    let guards = all.iter().map(|table| {
-        let each = dates_at_risk(&resolver, table).into_iter().map(|column| {
-            // UUID_TO_BIN raises an error that shows its argument.
-            let form = format!(
-                "(ISNULL(?) OR NOT ISNULL(DATE(?)) OR ? + 0 = 0 OR LENGTH(UUID_TO_BIN(CONCAT(?, _ascii' is {FAILURE}'))))"
-            );
-            filled(&form, &resolver.text_of(table.id, column))
-        });
-        Vec::from_iter(each)
-    });
-    for (guards, table) in Vec::from_iter(guards).into_iter().zip(all) {
+    let guards = Vec::from_iter(all.iter().map(|it| guards_of(&resolver, it)));
+    for (guards, table) in guards.into_iter().zip(all) {
         table.reduction.guards = guards;
     }
 }
 
-/// Of the dates in groups, only those that are returned as they are. Shards aggregate the others before any union, and a
-/// condition on each row would keep them from finding MIN() and MAX() in an index.
-fn dates_at_risk<'a>(
-    resolver: &ColumnResolver<'_, 'a>,
-    table: &RoutedTable<'_>,
-) -> Vec<&'a Column> {
+fn condition(value: &[u8]) -> Vec<u8> {
+    const FAILURE: &str =
+        "a stored date that sql_mode forbids; take NO_ZERO_IN_DATE out of sql_mode";
+    // UUID_TO_BIN raises an error that shows its argument.
+    let form = format!(
+        "(ISNULL(?) OR ? + 0 = 0 OR NOT ISNULL(DATE(?)) OR LENGTH(UUID_TO_BIN(CONCAT(?, _ascii' is {FAILURE}'))))"
+    );
+    filled(&form, value)
+}
+
+fn guards_of(resolver: &ColumnResolver<'_, '_>, table: &RoutedTable<'_>) -> Guards {
     let (statement, tree) = (resolver.statement, resolver.statement.tree);
     let block = statement.names.block(statement.names.table(table.id).block);
-    let mut all = dates(statement, table);
-    if has_groups(statement, block) || aggregates(statement, block) {
-        let items = Vec::from_iter(
-            tree.items(block.node, NodeKind::SelectList)
-                .map(|it| value_of(tree, it)),
-        );
-        let has_star = items.iter().any(|it| tree.kind(*it) == NodeKind::Star);
-        all.retain(|it| has_star || resolver.has_column(&items, table.id, &it.name));
+    let dates = dates(statement, table);
+    let of_column = |it: &&Column| condition(&resolver.text_of(table.id, it));
+    let rows = Vec::from_iter(dates.iter().map(of_column));
+    let mut sent = SentValues::of(statement, block);
+    let has_star = |it| tree.kind(it) == NodeKind::Star;
+    if !has_groups(statement, block) && !aggregates(statement, block)
+        || tree.items(block.node, NodeKind::SelectList).any(has_star)
+    {
+        return Guards {
+            grouped_rows: rows.clone(),
+            rows,
+            groups: Vec::new(),
+        };
     }
-    all
+    let is_sent = |it: &&Column| resolver.has_column(&sent.columns, table.id, &it.name);
+    let is_of_date = |call: &NodeId| {
+        let arguments = Vec::from_iter(tree.children(*call).skip(1));
+        let mut dates = dates.iter();
+        dates.any(|it| resolver.has_column(&arguments, table.id, &it.name))
+    };
+    sent.extremes.retain(is_of_date);
+    let of_call = |call: &NodeId| {
+        let (name, column) = (tree.children(*call).next()?, tree.children(*call).nth(1)?);
+        let column = resolver.text_of(table.id, resolver.stored(column)?.1);
+        Some(condition(
+            &[statement.text(name), b"(", &column, b")"].concat(),
+        ))
+    };
+    Guards {
+        rows,
+        grouped_rows: Vec::from_iter(dates.iter().filter(|it| is_sent(it)).map(of_column)),
+        groups: Vec::from_iter(BTreeSet::from_iter(
+            sent.extremes.iter().filter_map(of_call),
+        )),
+    }
+}
+
+/// What shards that group their own rows send with the value of a column, and not only computed from it.
+#[derive(Default)]
+struct SentValues {
+    columns: Vec<NodeId>,
+    /// MIN() and MAX() of a column. A condition on each row would keep the shards from finding those in an index.
+    extremes: Vec<NodeId>,
+}
+
+impl SentValues {
+    fn of(statement: &Statement<'_>, block: &Block) -> Self {
+        let (tree, mut sent) = (statement.tree, Self::default());
+        let groups = tree.child(block.node, |it| matches!(it, NodeKind::GroupBy { .. }));
+        let keys = groups.into_iter().flat_map(|it| tree.children(it));
+        let mut keys = Vec::from_iter(keys.map(|it| key_of(statement, block, it)));
+        if tree.is_distinct(block.node) == Some(true) && !aggregates(statement, block) {
+            let items = tree.items(block.node, NodeKind::SelectList);
+            keys.extend(items.map(|it| value_of(tree, it)));
+        }
+        let is_result = |it| {
+            matches!(
+                it,
+                NodeKind::SelectList | NodeKind::Having | NodeKind::Windows
+            )
+        };
+        let clauses = tree
+            .children(block.node)
+            .filter(|it| is_result(tree.kind(*it)));
+        let mut open = Vec::from_iter(clauses.chain(own_order(tree, block)));
+        while let Some(node) = open.pop() {
+            let arguments = || tree.children(node).skip(1);
+            match tree.kind(node) {
+                _ if keys.iter().any(|it| is_same(statement, *it, node)) => {}
+                NodeKind::Column if TableColumn::of(statement, node).is_some() => {
+                    sent.columns.push(node)
+                }
+                // The arguments of a window function are computed after the union.
+                NodeKind::Over => open.extend(tree.children(node).flat_map(|it| tree.children(it))),
+                NodeKind::Call { function, distinct } if function.is_aggregate() => {
+                    match function {
+                        Function::Min | Function::Max
+                            if arguments()
+                                .all(|it| tree.kind(tree.bare(it)) == NodeKind::Column) =>
+                        {
+                            sent.extremes.push(node)
+                        }
+                        Function::Count | Function::Sum | Function::Avg if !distinct => {}
+                        _ => arguments().for_each(|it| sent.add_passed(statement, it)),
+                    }
+                }
+                _ => open.extend(tree.children(node)),
+            }
+        }
+        keys.into_iter()
+            .for_each(|it| sent.add_passed(statement, it));
+        sent
+    }
+
+    /// Adds the columns whose value an expression may return.
+    fn add_passed(&mut self, statement: &Statement<'_>, value: NodeId) {
+        let (tree, mut open) = (statement.tree, vec![value]);
+        while let Some(node) = open.pop() {
+            match tree.kind(node) {
+                NodeKind::Column => self.columns.push(node),
+                NodeKind::Case | NodeKind::When | NodeKind::Else | NodeKind::Parentheses => {
+                    open.extend(tree.children(node))
+                }
+                _ if statement.calls(node, PASS_DATES) => open.extend(tree.children(node)),
+                _ => {}
+            }
+        }
+    }
 }
 
 fn has_groups(statement: &Statement<'_>, block: &Block) -> bool {
@@ -130,7 +228,7 @@ fn has_word_of_dates(text: &[u8]) -> bool {
     text.windows(4).any(is_it)
 }
 
-fn can_be_lenient(statement: &Statement<'_>, all: &[RoutedTable<'_>]) -> bool {
+fn can_be_lenient<'a>(statement: &Statement<'a>, all: &[RoutedTable<'a>]) -> bool {
     let Statement { tree, sql, .. } = statement;
     let first_end = |call| tree.children(call).nth(1).map(|it| tree.span(it).end);
     let call_depends_on_mode = |call| {
@@ -166,4 +264,5 @@ fn can_be_lenient(statement: &Statement<'_>, all: &[RoutedTable<'_>]) -> bool {
         && !statement.options.no_backslash_escapes
         && !statement.names.blocks.iter().any(is_checked_by_mode)
         && !tree.descendants(tree.root()).any(depends_on_mode)
+        && sorted_in_unions(statement, all).is_empty()
 }

@@ -1,5 +1,5 @@
 //! Restores the column types that a UNION loses. There an ENUM or SET becomes a string, which sorts
-//! and computes differently; TINYINT(1) is no longer a boolean to drivers. A
+//! and computes differently; TINYINT(1) is no longer a boolean to drivers; a FLOAT gets room for more digits. A
 //! JSON_TABLE column can have these types, so each row passes through one.
 
 use vt_sql::{
@@ -37,7 +37,11 @@ pub fn derived_with_names(
         };
         list.push(format!("t.{name}"));
         types.push(format!("{name} {kind} PATH _ascii'$[{}]'", values.len()));
-        values.push(format!("CONVERT(u.{name} USING utf8mb4)"));
+        values.push(match column.kind {
+            // As a string, it would have only six digits.
+            ColumnKind::Float => format!("u.{name}"),
+            _ => format!("CONVERT(u.{name} USING utf8mb4)"),
+        });
         checks.push(format!("t.{name} <=> u.{name}"));
     }
     let Some(first) = values.first() else {
@@ -68,6 +72,14 @@ fn lost_type(statement: &Statement<'_>, column: &Column) -> Option<String> {
         let stays_text =
             !column.has_known_members() && usage(statement, &column.name) == Usage::Listed;
         return (!stays_text).then(|| collated(definition, column));
+    }
+    if definition == "float" {
+        // A UNION with strings prints as many digits as the type has room for.
+        let tree = statement.tree;
+        let mut kinds = tree.descendants(tree.root()).map(|it| tree.kind(it));
+        return kinds
+            .any(|it| matches!(it, NodeKind::SetOperation { .. }))
+            .then(|| definition.clone());
     }
     (definition == "tinyint(1)").then(|| "BOOL".to_owned())
 }

@@ -2,8 +2,11 @@
 //! rewritten to give the same result, or refused.
 
 use vt_sql::{
-    splice::{Splices, quoted},
-    syntax::{Function, Literal, NodeId, NodeKind, Operator, Test, Tree},
+    splice::Splices,
+    syntax::{
+        Function, Literal, NodeId, NodeKind, Operator, Test, Tree,
+        names::{Block, ConditionPlace},
+    },
     value::Form,
 };
 
@@ -14,10 +17,10 @@ use crate::sharding::catalog::column::ColumnKind;
 use crate::sharding::context::Statement;
 use crate::sharding::refusal::{Refusal, construct};
 use crate::sharding::route::derived::TableColumn;
-use crate::sharding::route::whole_groups::{key_of, own_order};
+use crate::sharding::route::whole_groups::{is_same, key_of, own_order};
 use crate::sharding::sql::clauses::only_block;
 use crate::sharding::sql::select_item::value_of;
-use crate::sharding::table::{RoutedTable, routed};
+use crate::sharding::table::RoutedTable;
 
 /// Applies all workarounds to a statement that reads a union of shards.
 pub fn put_workarounds(
@@ -27,11 +30,12 @@ pub fn put_workarounds(
 ) -> Result<(), Refusal> {
     avoid_automatic_keys(statement, all, splices);
     avoid_subquery_lookups(statement, all, splices);
+    avoid_semi_joins_in_outer_joins(statement, splices);
     put_decimals(statement, all, splices);
     put_zero_dates(statement, all, splices);
     sort_after_lateral_joins(statement, splices);
     keep_names_of_repeats(statement, all, splices);
-    check_times_among_dates(&ColumnResolver { statement, all })?;
+    check_unions(&ColumnResolver { statement, all })?;
     check_rollups(statement)
 }
 
@@ -109,6 +113,39 @@ fn avoid_subquery_lookups(
                 splices.insert(tree.span(value).start, "COALESCE(");
                 splices.insert(tree.span(value).end, ")");
             }
+        }
+    }
+}
+
+/// If MySQL turns a subquery in the ON of an outer join into a semi-join of derived tables, it may repeat a row for each
+/// match in the subquery.
+fn avoid_semi_joins_in_outer_joins(statement: &Statement<'_>, splices: &mut Splices) {
+    const SELECT: &[u8] = b"SELECT";
+    let Statement { tree, names, .. } = statement;
+    let has_outer_join =
+        |block: &&Block| block.tables.iter().any(|it| names.table(*it).null_supplied);
+    let conditions = names
+        .blocks
+        .iter()
+        .filter(has_outer_join)
+        .flat_map(|it| &it.conditions);
+    for condition in conditions.filter(|it| it.place != ConditionPlace::Where) {
+        let node = tree.bare(condition.node);
+        let subquery = match tree.kind(node) {
+            NodeKind::Exists => tree.children(node).next(),
+            _ => membership(tree, node).filter(|it| !it.1).map(|it| it.0),
+        };
+        let Some(block) = subquery.and_then(|it| only_block(statement, it)) else {
+            continue;
+        };
+        let word = statement.text(block.node).get(..SELECT.len());
+        if word.is_some_and(|it| it.eq_ignore_ascii_case(SELECT))
+            && tree.child(block.node, |it| it == NodeKind::Hints).is_none()
+        {
+            splices.insert(
+                tree.span(block.node).start + SELECT.len(),
+                " /*+ NO_SEMIJOIN() */ ",
+            );
         }
     }
 }
@@ -234,7 +271,7 @@ fn put_zero_dates(statement: &Statement<'_>, all: &[RoutedTable<'_>], splices: &
     }
 }
 
-/// Refuses ROLLUP with a constant GROUP BY key, where the result varies with MySQL's execution plan.
+/// Refuses ROLLUP with a constant GROUP BY key, or with one value under two names, where the result varies with MySQL's execution plan.
 fn check_rollups(statement: &Statement<'_>) -> Result<(), Refusal> {
     let tree = statement.tree;
     for block in &statement.names.blocks {
@@ -251,100 +288,145 @@ fn check_rollups(statement: &Statement<'_>) -> Result<(), Refusal> {
                 "WITH ROLLUP of a constant, over several shards; leave it out of GROUP BY",
             );
         }
-    }
-    Ok(())
-}
-
-/// Puts each UNION branch with ROLLUP into a derived table: its total rows would vary with MySQL's execution plan.
-pub fn with_derived_rollups(statement: &Statement<'_>, all: &[RoutedTable<'_>]) -> Option<Vec<u8>> {
-    let (tree, mut splices) = (statement.tree, Splices::default());
-    for block in &statement.names.blocks {
-        let has_rollup = tree.child(block.node, |it| it == NodeKind::GroupBy { rollup: true });
-        // MySQL takes a derived table for empty if a key of its base table finds no row, and so would lose the total.
-        let is_whole =
-            |it: &_| routed(all, *it).is_some_and(|it| it.is_copied || it.shards.len() == 1);
-        if has_rollup.is_none()
-            || block.tables.iter().all(is_whole)
-            || tree.children(block.query).any(|it| it == block.node)
-        {
-            continue;
-        }
-        let items = Vec::from_iter(tree.items(block.node, NodeKind::SelectList));
-        let name = |item: &NodeId| match (tree.kind(*item), tree.children(*item).last()) {
-            (NodeKind::Aliased | NodeKind::Column, Some(name)) => {
-                tree.span(name).name_of(statement.sql).into_owned()
-            }
-            _ => statement.text(*item).to_vec(),
+        let keys = tree
+            .children(group)
+            .map(|it| (tree.bare(it), key_of(statement, block, it)));
+        let keys = Vec::from_iter(keys);
+        let repeats = |(entry, key): &(NodeId, NodeId)| {
+            let mut others = keys.iter().filter(|it| entry != key && it.1 != *key);
+            others.any(|it| is_same(statement, it.1, *key))
         };
-        // A derived table's names must be short and differ, so it numbers its columns.
-        let numbers = Vec::from_iter((0..items.len()).map(|it| format!("c{it}")));
-        let named = items.iter().zip(&numbers);
-        let list = named.map(|(item, it)| [it.as_bytes(), b" AS ", &quoted(&name(item))].concat());
-        let (list, names) = if items.iter().any(|it| tree.kind(*it) == NodeKind::Star) {
-            (b"*".to_vec(), String::new())
-        } else {
-            let names = format!(" ({})", numbers.join(", "));
-            (Vec::from_iter(list).join(&b", "[..]), names)
-        };
-        let span = tree.span(block.node);
-        splices.insert(span.start, [b"SELECT ", &list[..], b" FROM ("].concat());
-        splices.insert(span.end, format!(") AS branch{names}"));
-    }
-    (!splices.is_empty()).then(|| splices.apply(statement.sql).bytes)
-}
-
-/// Refuses a UNION of a date with MIN() or MAX() of a TIME. MySQL adds the time to the current date if its plan has a
-/// temporary table, and otherwise reads the time's digits as a date.
-fn check_times_among_dates(resolver: &ColumnResolver<'_, '_>) -> Result<(), Refusal> {
-    let tree = resolver.statement.tree;
-    let argument = |node: NodeId| match tree.kind(node) {
-        NodeKind::Call {
-            function: Function::Min | Function::Max | Function::AnyValue,
-            ..
-        } => tree.children(node).nth(1),
-        _ => None,
-    };
-    let is_time = |node| {
-        argument(node)
-            .and_then(|it| resolver.stored(it))
-            .is_some_and(|it| it.1.kind == ColumnKind::Time)
-    };
-    let is_date = |node| {
-        let stored = resolver.stored(argument(node).unwrap_or(node));
-        stored.is_some_and(|it| it.1.is_date())
-            || matches!(
-                tree.kind(node),
-                NodeKind::Literal(Literal::Date | Literal::Timestamp)
-            )
-    };
-    let nodes = tree.descendants(tree.root());
-    for union in nodes.filter(|it| matches!(tree.kind(*it), NodeKind::SetOperation { .. })) {
-        let items = items_of_branches(tree, union);
-        let has_date = |place| items.iter().any(|it| it.0 == place && is_date(it.1));
-        if items.iter().any(|it| is_time(it.1) && has_date(it.0)) {
+        if keys.iter().any(repeats) {
             return construct(
-                "a UNION of a date with an aggregate of a TIME column, over several shards; write CAST(... AS DATETIME) around the aggregate",
+                "WITH ROLLUP of one value under two names, over several shards; group by it once",
             );
         }
     }
     Ok(())
 }
 
+/// Refuses the values of different types that a UNION would convert in another way than on one server.
+fn check_unions(resolver: &ColumnResolver<'_, '_>) -> Result<(), Refusal> {
+    let tree = resolver.statement.tree;
+    let nodes = tree.descendants(tree.root());
+    for union in nodes.filter(|it| matches!(tree.kind(*it), NodeKind::SetOperation { .. })) {
+        let items = items_of_branches(tree, union);
+        for (place, item) in &items {
+            let others = || items.iter().filter(|it| it.0 == *place).map(|it| it.1);
+            let has_date = |it| has_date(resolver, it, is_in_groups(resolver.statement, *item));
+            if is_computed_time(resolver, *item) && others().any(has_date) {
+                return construct(
+                    "a UNION of a date with an aggregate or a ROLLUP of a TIME column, over several shards; write CAST(... AS DATETIME) around it",
+                );
+            }
+            let kind = resolver.stored(*item).map(|it| it.1.kind);
+            let is_average = |it| tree.function(it) == Some(Function::Avg);
+            // The length of a number's type pads a BINARY, and that of the bytes cuts an average. Shards widen both.
+            let depends_on_length = match kind {
+                Some(ColumnKind::FixedBinary(_)) => others().any(|it| is_arithmetic(resolver, it)),
+                Some(ColumnKind::Binary) => others().any(is_average),
+                _ => false,
+            };
+            if depends_on_length {
+                return construct(
+                    "a UNION of a binary string with a computed number, over several shards; write CAST(... AS BINARY(n)) around the number",
+                );
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Whether the node is MIN() or MAX() of a TIME, or a TIME under ROLLUP. Among dates, MySQL adds it to the current date if
+/// its plan has a temporary table, and otherwise reads the time's digits as a date.
+fn is_computed_time(resolver: &ColumnResolver<'_, '_>, node: NodeId) -> bool {
+    let Statement { tree, names, .. } = resolver.statement;
+    let rollup = |it| it == NodeKind::GroupBy { rollup: true };
+    let value = match (tree.function(node), names.column(node)) {
+        (Some(Function::Min | Function::Max | Function::AnyValue), _) => tree.children(node).nth(1),
+        (_, Some(column)) => tree
+            .child(names.block(column.block).node, rollup)
+            .and(Some(node)),
+        _ => None,
+    };
+    let stored = value.and_then(|it| resolver.stored(it));
+    stored.is_some_and(|it| it.1.kind == ColumnKind::Time)
+}
+
+/// Whether the columns in an expression belong to a block with GROUP BY, for which one server has several plans.
+fn is_in_groups(statement: &Statement<'_>, value: NodeId) -> bool {
+    let Statement { tree, names, .. } = statement;
+    let is_group_by = |it| matches!(it, NodeKind::GroupBy { .. });
+    let mut columns = tree.descendants(value).filter_map(|it| names.column(it));
+    columns.any(|it| {
+        tree.child(names.block(it.block).node, is_group_by)
+            .is_some()
+    })
+}
+
+/// Whether the value is a date or an aggregate of one, or with `may_compute`, a date that is computed from one.
+fn has_date(resolver: &ColumnResolver<'_, '_>, value: NodeId, may_compute: bool) -> bool {
+    let (statement, tree) = (resolver.statement, resolver.statement.tree);
+    let ends_with_date = || {
+        statement
+            .text(value)
+            .to_ascii_uppercase()
+            .ends_with(b" DATE)")
+    };
+    let computes = statement.calls(value, "COALESCE DATE IFNULL")
+        || statement.calls(value, "CAST") && ends_with_date()
+        || tree.child(value, |it| it == NodeKind::Interval).is_some();
+    let is_aggregate = statement.calls(value, "ANY_VALUE MAX MIN");
+    let is_inner_date = |it| {
+        let it = tree.bare(it);
+        (may_compute || tree.kind(it) == NodeKind::Column) && has_date(resolver, it, may_compute)
+    };
+    resolver.stored(value).is_some_and(|it| it.1.is_date())
+        || matches!(
+            tree.kind(value),
+            NodeKind::Literal(Literal::Date | Literal::Timestamp)
+        )
+        || (is_aggregate || may_compute && computes) && tree.children(value).any(is_inner_date)
+}
+
+fn is_arithmetic(resolver: &ColumnResolver<'_, '_>, node: NodeId) -> bool {
+    use Operator::{Add, Divide, DivideWhole, Modulo, Multiply, Subtract};
+    let (statement, tree) = (resolver.statement, resolver.statement.tree);
+    let is_number = |it| {
+        let kind = resolver.stored(it).map(|it| it.1.kind);
+        matches!(kind, Some(ColumnKind::Integer { .. } | ColumnKind::Decimal))
+    };
+    matches!(
+        tree.kind(node),
+        NodeKind::Operator(Add | Subtract | Multiply | Divide | DivideWhole | Modulo)
+    ) || statement.calls(node, "AVG SUM YEAR")
+        || statement.calls(node, "MAX MIN") && tree.children(node).skip(1).any(is_number)
+}
+
 /// The selected expressions of all branches of a UNION, each with its position in its select list.
 pub fn items_of_branches(tree: &Tree, union: NodeId) -> Vec<(usize, NodeId)> {
-    let (mut items, mut open) = (Vec::new(), vec![union]);
+    let items = |select| {
+        let items = tree.items(select, NodeKind::SelectList);
+        items.map(|it| value_of(tree, it)).enumerate()
+    };
+    selects_of(tree, union)
+        .into_iter()
+        .flat_map(items)
+        .collect()
+}
+
+/// The SELECTs whose rows a query or a UNION returns, in the order of the text.
+pub fn selects_of(tree: &Tree, node: NodeId) -> Vec<NodeId> {
+    let (mut selects, mut open) = (Vec::new(), vec![node]);
     while let Some(node) = open.pop() {
         match tree.kind(node) {
             NodeKind::SetOperation { .. } | NodeKind::Subquery | NodeKind::Query => {
                 open.extend(tree.children(node))
             }
-            NodeKind::Select { .. } => items.extend(
-                tree.items(node, NodeKind::SelectList)
-                    .map(|it| value_of(tree, it))
-                    .enumerate(),
-            ),
+            NodeKind::Select { .. } => selects.push(node),
             _ => {}
         }
     }
-    items
+    selects.reverse();
+    selects
 }

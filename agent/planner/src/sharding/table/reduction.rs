@@ -22,10 +22,19 @@ pub struct Reduction {
     pub has_long_list: bool,
     /// Whether the result is correct only with these conditions. Otherwise they are just an optimization.
     pub is_required: bool,
-    /// Conditions that hold for every row, or else raise an error.
-    pub guards: Vec<Vec<u8>>,
+    pub guards: Guards,
     /// Set if a probe has read all rows of the table that the statement can need.
     pub known_rows: Option<KnownRows>,
+}
+
+/// Conditions that hold, or else raise an error.
+#[derive(Debug, Clone, Default)]
+pub struct Guards {
+    /// For a shard that sends its rows.
+    pub rows: Vec<Vec<u8>>,
+    /// For the WHERE and the HAVING of a shard that groups them first.
+    pub grouped_rows: Vec<Vec<u8>>,
+    pub groups: Vec<Vec<u8>>,
 }
 
 #[derive(Debug, Clone)]

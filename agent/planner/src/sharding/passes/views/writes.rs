@@ -12,6 +12,7 @@ use vt_sql::{
 use super::{alias, sort_keys};
 use crate::sharding::catalog::details::View;
 use crate::sharding::context::Statement;
+use crate::sharding::dml::hidden_rows;
 use crate::sharding::refusal::Refusal;
 use crate::sharding::route::derived::TableColumn;
 use crate::sharding::select::listing::{combines_rows, outermost_block};
@@ -31,7 +32,30 @@ struct Updatable {
     condition: Option<Vec<u8>>,
 }
 
+fn is_replace(statement: &Statement<'_>) -> bool {
+    matches!(statement.kind(), NodeKind::Insert { replace: true, .. })
+}
+
+/// The name of the base table in the view's expressions.
+fn base_alias(statement: &Statement<'_>, view: &RoutedTable<'_>) -> Vec<u8> {
+    if is_replace(statement) {
+        hidden_rows::ALIAS.to_vec()
+    } else {
+        alias(statement, view)
+    }
+}
+
 impl Updatable {
+    /// What takes the place of the view's name in an INSERT or REPLACE.
+    fn target(&self, statement: &Statement<'_>) -> Vec<u8> {
+        let shows = self.condition.as_deref().filter(|_| is_replace(statement));
+        [
+            shows.map(hidden_rows::comment).unwrap_or_default(),
+            self.table.clone(),
+        ]
+        .concat()
+    }
+
     fn of(query: &Statement<'_>, alias: &[u8]) -> Option<Self> {
         let tree = query.tree;
         let (block, [table]) = (outermost_block(query)?, &query.names.tables[..]) else {
@@ -85,11 +109,6 @@ fn obstacle(
     let renames_row =
         alias.is_some_and(|it| tree.child(it, |it| it == NodeKind::Columns).is_some());
     let is_insert = statement.is_insert();
-    let is_replace = matches!(statement.kind(), NodeKind::Insert { replace: true, .. });
-    let has_condition = statement.reparse(&view.query, |query| {
-        let mut nodes = query.tree.descendants(query.tree.root());
-        Ok(nodes.any(|it| query.tree.kind(it) == NodeKind::Where))
-    })?;
     let assigned = child(NodeKind::Assignments)
         .into_iter()
         .flat_map(|it| tree.children(it));
@@ -106,8 +125,6 @@ fn obstacle(
         Some("with USING or a NATURAL join")
     } else if names.table(table.id).null_supplied {
         Some("on the optional side of an outer join")
-    } else if is_replace && has_condition {
-        Some("as a REPLACE, which could delete rows that the view hides")
     } else if renames_row {
         Some("with aliases for the columns of its new row")
     } else if is_insert
@@ -141,7 +158,7 @@ pub fn written_through(
         ))
     };
     obstacle(statement, table, view)?.map_or(Ok(()), |why| Err(refuse(why)))?;
-    let alias = alias(statement, table);
+    let alias = base_alias(statement, table);
     let base = statement.reparse(&view.query, |query| Ok(Updatable::of(query, &alias)))?;
     let base = base.ok_or_else(|| refuse("which joins, groups or limits rows"))?;
     let shown = table.columns(statement);
@@ -161,7 +178,7 @@ pub fn written_through(
         for node in listed.chain(assigned.filter_map(|it| tree.children(it).next())) {
             splices.replace(tree.span(node), renamed(node)?);
         }
-        let mut target = base.table.clone();
+        let mut target = base.target(statement);
         if splices.is_empty() && child(NodeKind::Columns).is_none() {
             let all = (0..shown.len())
                 .map(|it| column(Some(it)))

@@ -15,6 +15,7 @@ use crate::sharding::plan::merged::SHARD_MARK;
 use crate::sharding::route::derived::table_name;
 use crate::sharding::sql::clauses::add_condition;
 use crate::sharding::table::path;
+use crate::sharding::table::reduction::Guards;
 
 impl Pushdown<'_, '_> {
     /// The UNION ALL of these shards' queries.
@@ -89,14 +90,16 @@ impl Pushdown<'_, '_> {
             .unit
             .tables
             .iter()
-            .filter(|it| !it.reduction.guards.is_empty());
+            .filter(|it| !it.reduction.guards.grouped_rows.is_empty());
         let blocks = BTreeSet::from_iter(guarded.map(|it| names.table(it.id).block));
         for block in blocks
             .into_iter()
             .map(|it| names.block(it))
             .filter(|it| it.node != self.block.node)
         {
-            let guards = self.guards(block).join(&b" AND "[..]);
+            let guards = self
+                .guards(block, |it| &it.grouped_rows)
+                .join(&b" AND "[..]);
             add_condition(tree, block.node, &guards, &mut splices);
         }
         for &(table, definition) in self.unit.common_tables.iter().rev() {
@@ -153,13 +156,15 @@ impl Pushdown<'_, '_> {
         }
     }
 
-    fn guards(&self, block: &Block) -> Vec<Vec<u8>> {
+    fn guards(&self, block: &Block, which: fn(&Guards) -> &Vec<Vec<u8>>) -> Vec<Vec<u8>> {
         let tables = self
             .unit
             .tables
             .iter()
             .filter(|it| block.tables.contains(&it.id));
-        tables.flat_map(|it| it.reduction.guards.clone()).collect()
+        tables
+            .flat_map(|it| which(&it.reduction.guards).clone())
+            .collect()
     }
 
     /// The WHERE clause for one shard, with a space before it, or nothing.
@@ -183,7 +188,11 @@ impl Pushdown<'_, '_> {
             }
         }
         let filter = self.clause(NodeKind::Where);
-        let guards = self.guards(self.block);
+        let guards = if self.groups_afterwards {
+            self.guards(self.block, |it| &it.rows)
+        } else {
+            self.guards(self.block, |it| &it.grouped_rows)
+        };
         if conditions.is_empty() && guards.is_empty() {
             return filter.map_or_else(Vec::new, |it| {
                 [b" ", &self.spliced(it, &splices)[..]].concat()
@@ -196,19 +205,43 @@ impl Pushdown<'_, '_> {
 
     /// The clauses after WHERE: the client's own if the shards send final rows, or GROUP BY for the partial aggregates.
     fn grouping(&self, splices: &Splices) -> Vec<u8> {
+        let Statement { tree, sql, .. } = self.statement;
+        let guards = self.guards(self.block, |it| &it.groups);
+        let guards =
+            Some(guards.join(&b" AND "[..])).filter(|it| !it.is_empty() && !self.groups_afterwards);
+        let having = guards
+            .as_ref()
+            .map(|it| [b" HAVING ", &it[..], b" "].concat());
         if self.finished.is_some() {
-            let clauses = self.grouping_clauses();
-            let text = |it| [b" ", &splices.within(self.statement.sql, it).bytes[..]].concat();
-            return clauses.map_or_else(Vec::new, text);
+            let Some(clauses) = self.grouping_clauses() else {
+                return having.unwrap_or_default();
+            };
+            let mut splices = splices.clone();
+            let own = self
+                .clause(NodeKind::Having)
+                .and_then(|it| tree.children(it).next());
+            let mut tail = Vec::new();
+            match (guards, having, own, self.clause(NodeKind::Windows)) {
+                (Some(guards), _, Some(own), _) => {
+                    splices.insert(
+                        tree.span(own).start,
+                        [b" ", &guards[..], b" AND ("].concat(),
+                    );
+                    splices.insert(tree.span(own).end, ")");
+                }
+                (_, Some(having), _, Some(windows)) => {
+                    splices.insert(tree.span(windows).start, having)
+                }
+                (_, having, ..) => tail = having.unwrap_or_default(),
+            }
+            return [b" ", &splices.within(sql, clauses).bytes[..], &tail].concat();
         }
         let partials = self.partials.borrow();
         let keys = partials.iter().enumerate().filter(|(_, it)| it.is_key);
         let keys: Vec<String> = keys.map(|(index, _)| (index + 1).to_string()).collect();
-        if keys.is_empty() {
-            Vec::new()
-        } else {
-            format!(" GROUP BY {}", keys.join(", ")).into_bytes()
-        }
+        let groups =
+            (!keys.is_empty()).then(|| format!(" GROUP BY {}", keys.join(", ")).into_bytes());
+        Vec::from_iter(groups.into_iter().chain(having).flatten())
     }
 
     /// The span of the block's GROUP BY, HAVING and WINDOW clauses, if it has any.

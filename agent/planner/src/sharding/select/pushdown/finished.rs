@@ -15,6 +15,7 @@ use super::shape::Form;
 use super::{Partial, Pushdown, count, is_group_by, name_of, order_and_limit};
 use crate::sharding::catalog::column::{Column, ColumnKind};
 use crate::sharding::route::derived::{TableColumn, select_of, star_columns};
+use crate::sharding::route::whole_groups::group_keys;
 use crate::sharding::route::whole_groups::is_same;
 use crate::sharding::select::instants::Instant;
 use crate::sharding::table::identity;
@@ -83,6 +84,20 @@ fn lists_row_key(pushdown: &Pushdown<'_, '_>, listed: &[Listed]) -> bool {
 impl Pushdown<'_, '_> {
     /// Replaces the select list and ORDER BY by the shards' columns. `None` if shards cannot compute the final rows.
     pub fn finish_in_shards(&mut self) -> Option<()> {
+        // MySQL ignores the names that a derived table gives such a query's columns.
+        let is_derived_bit = |key: NodeId| {
+            self.named.stored(key).is_none()
+                && self
+                    .stored(key)
+                    .is_some_and(|it| it.kind == ColumnKind::Bit)
+        };
+        if group_keys(self.statement, self.block)
+            .into_iter()
+            .flatten()
+            .any(is_derived_bit)
+        {
+            return None;
+        }
         let (tree, sql) = (self.statement.tree, self.statement.sql);
         let is_condition = |it: &NodeId| matches!(tree.kind(*it), NodeKind::From | NodeKind::Where);
         let results = tree

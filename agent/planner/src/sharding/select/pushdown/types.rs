@@ -3,7 +3,10 @@
 use vt_sql::{
     Span,
     splice::Splices,
-    syntax::{Literal, NodeId, NodeKind, Operator, Prefix, names::Owner},
+    syntax::{
+        Function, Literal, NodeId, NodeKind, Operator, Prefix,
+        names::{Block, Owner},
+    },
 };
 
 use super::{Pushdown, count};
@@ -11,6 +14,10 @@ use crate::sharding::catalog::column::{Column, ColumnKind};
 use crate::sharding::context::Statement;
 use crate::sharding::route::derived::{TableColumn, select_of};
 use crate::sharding::route::whole_groups::{is_grouped, own_nodes};
+use crate::sharding::select::columns::ColumnResolver;
+use crate::sharding::select::workarounds::{items_of_branches, selects_of};
+use crate::sharding::sql::select_item::value_of;
+use crate::sharding::table::RoutedTable;
 
 impl<'a> Pushdown<'_, 'a> {
     /// The stored column that a node refers to, directly or through an alias or a derived table.
@@ -105,6 +112,42 @@ impl<'a> Pushdown<'_, 'a> {
             _ => None,
         }
     }
+}
+
+/// Whether the client's UNION would convert a value of the block differently if the shards had computed it. Among strings,
+/// an average has all its digits. Beside a FLOAT, the width of YEAR() decides the type.
+pub fn would_change_in_union(
+    statement: &Statement<'_>,
+    all: &[RoutedTable<'_>],
+    block: &Block,
+) -> bool {
+    let tree = statement.tree;
+    if tree.children(block.query).any(|it| it == block.node) && block.query == tree.root() {
+        return false;
+    }
+    let resolver = ColumnResolver { statement, all };
+    let items = tree.items(block.node, NodeKind::SelectList);
+    let items = items.map(|it| value_of(tree, it)).enumerate();
+    let mut calls = items.filter(|it| statement.calls(it.1, "AVG YEAR"));
+    calls.any(|(place, call)| {
+        let is_other = |node: NodeId| {
+            let kind = resolver.stored(node).map(|it| it.1.kind);
+            match tree.function(call) {
+                Some(Function::Avg) => {
+                    kind.is_some_and(|it| it.is_string() || it == ColumnKind::Named)
+                        || tree.kind(node) == NodeKind::Literal(Literal::Text)
+                }
+                _ => kind == Some(ColumnKind::Float),
+            }
+        };
+        let unions = tree.descendants(tree.root()).filter(|it| {
+            matches!(tree.kind(*it), NodeKind::SetOperation { .. })
+                && tree.span(*it).contains(tree.span(call))
+                && selects_of(tree, *it).contains(&block.node)
+        });
+        let others = unions.take(1).flat_map(|it| items_of_branches(tree, it));
+        others.filter(|it| it.0 == place).any(|it| is_other(it.1))
+    })
 }
 
 /// In a union, MySQL 9 stores the result of YEAR() as type YEAR, which turns years before 1901 and after 2155 into 0.
