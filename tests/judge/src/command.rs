@@ -42,6 +42,9 @@ enum Command {
         /// the vschema that `judge vschema` prints, and `office`, unsharded. Tables in both are dropped and recreated.
         #[arg(long)]
         router: bool,
+        /// First runs the statements that once gave a wrong result, which are in `known.sql`.
+        #[arg(long)]
+        known: bool,
     },
     /// Runs generated DDL, vschema changes, triggers, views and writes of two sessions through the router at
     /// VT_JUDGE_ROUTER (mysql://USER:PASSWORD@HOST:PORT). It needs a sharded keyspace `changing`, whose tables are
@@ -108,6 +111,7 @@ async fn judge(command: Command) -> Result<bool> {
             sets,
             seconds,
             router,
+            known,
         } => {
             let url = router
                 .then(|| std::env::var("VT_JUDGE_ROUTER"))
@@ -123,6 +127,7 @@ async fn judge(command: Command) -> Result<bool> {
                 block,
                 shards,
                 sets,
+                has_known: known,
                 time_max: Duration::from_secs(seconds),
             };
             let report = generate(&wish).await?;

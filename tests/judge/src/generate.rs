@@ -8,6 +8,7 @@ mod expression;
 mod prepared;
 mod query;
 mod source;
+mod spelling;
 mod tables;
 mod values;
 
@@ -25,6 +26,8 @@ pub use tables::vschema;
 
 /// A many-row transaction runs once per this many statements. Odd, so that it runs with each replica set count.
 const STATEMENTS_PER_TRANSACTION: usize = 199;
+/// One in this many seeds runs with `lower_case_table_names`.
+const SEEDS_PER_IGNORED_CASE: u64 = 8;
 
 pub struct Wish {
     pub seed: u64,
@@ -35,6 +38,8 @@ pub struct Wish {
     pub sets: Vec<usize>,
     /// A real router to test instead of the interpreter on one server. Its cluster decides the shards and replica sets.
     pub router: Option<Opts>,
+    /// Whether the statements of `known.sql` run first.
+    pub has_known: bool,
     /// No new statement is started after this time.
     pub time_max: Duration,
 }
@@ -44,7 +49,11 @@ pub async fn generate(wish: &Wish) -> Result<Report> {
     let mut server = Server::start().await?;
     let has_vectors = server.connect("").await?.server_version().0 >= 9;
     let mut report = Report::default();
+    let mut ignores_case = false;
     let started = Instant::now();
+    if wish.has_known {
+        SeedComparison::run_known(&server, wish, &mut report).await?;
+    }
     for number in 0.. {
         let done = report.compared + report.refused();
         if done >= wish.statements || started.elapsed() > wish.time_max {
@@ -60,6 +69,11 @@ pub async fn generate(wish: &Wish) -> Result<Report> {
             started.elapsed().as_secs(),
             report.wrong
         );
+        // A router's servers have their own setting.
+        let drawn = wish.router.is_none() && seed.is_multiple_of(SEEDS_PER_IGNORED_CASE);
+        if std::mem::replace(&mut ignores_case, drawn) != drawn {
+            server = start(ignores_case).await?;
+        }
         let mut dice = Dice::new(seed);
         let tables = tables::tables(&mut dice, has_vectors);
         let mut comparison =
@@ -91,11 +105,19 @@ pub async fn generate(wish: &Wish) -> Result<Report> {
                 return Err(error).with_context(|| server.log());
             }
             comparison.died(&error, &mut report);
-            server = Server::start().await?;
+            server = start(ignores_case).await?;
             break;
         }
     }
     Ok(report)
+}
+
+async fn start(ignores_case: bool) -> Result<Server> {
+    if ignores_case {
+        Server::start_ignoring_case().await
+    } else {
+        Server::start().await
+    }
 }
 
 /// A refusal's message with table and column names removed, for grouping refusals by kind.

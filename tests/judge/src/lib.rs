@@ -4,6 +4,7 @@
 
 pub mod cases;
 pub mod command;
+mod eof_packets;
 pub mod generate;
 pub mod interleave;
 pub mod nondeterminism;
@@ -15,5 +16,6 @@ pub mod schema;
 pub mod server;
 pub mod shrink;
 pub mod statement_result;
+pub mod warnings;
 pub mod workloads;
 pub mod world;

@@ -6,6 +6,7 @@ use mysql_async::Conn;
 use mysql_async::prelude::Queryable;
 use vt_sql::{
     LexOptions,
+    splice::Splices,
     syntax::{Literal, Modes, NodeId, NodeKind, Operator, parse},
 };
 
@@ -77,8 +78,7 @@ pub enum Judgement {
     Right,
     /// Undecided: the unsharded server's results vary with the row order, and the sharded result matches none of them.
     Open(String),
-    /// A MySQL bug: the unsharded server also returns the sharded result when it reads the tables through derived
-    /// tables, or both results match once its subquery transformations are off.
+    /// A MySQL bug: the unsharded server also returns the sharded result, when it is made to use another plan.
     Fault,
     Wrong,
 }
@@ -199,12 +199,21 @@ impl ReorderedTables {
         self.set("SET optimizer_switch = 'derived_condition_pushdown=default'")
             .await?;
         let unmerged = self.run_unmerged(text.as_bytes()).await?;
+        self.set("SET sql_buffer_result = ON").await?;
+        let buffered = run(&mut self.conn, text.as_bytes()).await?;
+        self.set("SET sql_buffer_result = OFF").await?;
+        let materialized = run(&mut self.conn, &with_derived_subqueries(text.as_bytes())).await?;
         let is_ours = |it: &StatementResult| it.is_like(found) && !it.is_like(expected);
-        Ok(if [other, unindexed, unmerged].iter().any(is_ours) {
-            Judgement::Fault
-        } else {
-            Judgement::Wrong
-        })
+        Ok(
+            if [other, unindexed, unmerged, buffered, materialized]
+                .iter()
+                .any(is_ours)
+            {
+                Judgement::Fault
+            } else {
+                Judgement::Wrong
+            },
+        )
     }
 
     /// Classifies a result whose column names differ from the expected ones.
@@ -293,6 +302,22 @@ fn without_index_lookups(sql: &[u8]) -> Vec<u8> {
         );
     }
     text
+}
+
+/// Puts the subquery of each IN into a derived table, so that MySQL adds no condition of its own to it.
+fn with_derived_subqueries(sql: &[u8]) -> Vec<u8> {
+    let Ok(tree) = parse(sql, &LexOptions::default(), Modes::default()) else {
+        return sql.to_vec();
+    };
+    let mut splices = Splices::default();
+    let nodes = tree.descendants(tree.root());
+    let tests = nodes.filter(|it| matches!(tree.kind(*it), NodeKind::In { .. }));
+    let lists = tests.filter_map(|it| tree.children(it).last());
+    for subquery in lists.filter(|it| tree.kind(*it) == NodeKind::Subquery) {
+        splices.insert(tree.span(subquery).start, "(SELECT * FROM ");
+        splices.insert(tree.span(subquery).end, " AS listed)");
+    }
+    splices.apply(sql).bytes
 }
 
 /// Whether the outermost query has an ORDER BY that really sorts its rows.

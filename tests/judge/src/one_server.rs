@@ -17,6 +17,7 @@ use vt_sql::{LexOptions, Traits, classify, syntax::Modes};
 
 use crate::scatter_templates;
 use crate::statement_result::{StatementResult, run};
+use crate::warnings::{self, Warnings};
 use crate::world::World;
 
 /// The first value of every sequence. Sequences restart for each statement.
@@ -53,6 +54,8 @@ pub struct OneServer {
     leftovers: Leftovers,
     /// The router's result for `FOUND_ROWS()`, or `None` if the server would answer it.
     pub found_rows: Option<u64>,
+    /// The warnings that the client gets for the last statement.
+    pub warnings: Warnings,
 }
 
 /// Why a statement ends early.
@@ -90,6 +93,7 @@ impl OneServer {
             paths: BTreeSet::new(),
             leftovers: Leftovers::default(),
             found_rows: None,
+            warnings: Warnings::new(),
         }
     }
 
@@ -163,7 +167,8 @@ impl OneServer {
         }
         while let Some((part, expected)) = plan.uncertain()? {
             self.paths.insert("first rows that may be too few");
-            let outcome = self.send(Some(part), &part.text.bytes).await?;
+            self.warnings.clear();
+            let outcome = self.answer(Some(part), &part.text.bytes).await?;
             match &outcome {
                 StatementResult::Rows { rows, .. } if (rows.len() as u64) < expected => {
                     self.paths.insert("first rows, and more of them");
@@ -177,9 +182,10 @@ impl OneServer {
                 }
             }
         }
+        self.warnings.clear();
         match plan.route {
-            Route::Anywhere => self.send(None, sql).await,
-            Route::One(part) => self.send(Some(&part), &part.text.bytes).await,
+            Route::Anywhere => self.answer(None, sql).await,
+            Route::One(part) => self.answer(Some(&part), &part.text.bytes).await,
             Route::Appended(parts) => {
                 let all = self.append(&parts).await?;
                 self.found_rows = Some(all.clone().into_rows().len() as u64);
@@ -196,6 +202,7 @@ impl OneServer {
             }
             route => {
                 let changes = run_steps(self, &route.into_steps()?, None).await?;
+                self.warnings = warnings::of_rows(&changes.conditions);
                 Ok(StatementResult::Changed(changes.affected_rows))
             }
         }
@@ -204,7 +211,7 @@ impl OneServer {
     async fn append(&mut self, parts: &[Part]) -> Result<StatementResult, End> {
         let mut all = StatementResult::Changed(0);
         for part in parts {
-            match (&mut all, self.send(Some(part), &part.text.bytes).await?) {
+            match (&mut all, self.answer(Some(part), &part.text.bytes).await?) {
                 (StatementResult::Rows { rows, .. }, next) => rows.extend(next.into_rows()),
                 (_, next) => all = next,
             }
@@ -220,7 +227,7 @@ impl OneServer {
             let StatementResult::Rows {
                 columns: own,
                 rows: next,
-            } = self.send(Some(part), &part.text.bytes).await?
+            } = self.answer(Some(part), &part.text.bytes).await?
             else {
                 return Err(anyhow!("a merged query has no columns").into());
             };
@@ -250,6 +257,13 @@ impl OneServer {
         self.found_rows = Some(order.found_rows(rows.len() as u64));
         rows.drain(..rows.len().min(offset as usize));
         Ok(Some(StatementResult::Rows { columns, rows }))
+    }
+
+    /// Like `send`, for SQL whose result and warnings go to the client.
+    async fn answer(&mut self, part: Option<&Part>, sql: &[u8]) -> Result<StatementResult, End> {
+        let result = self.send(part, sql).await?;
+        self.warnings.extend(warnings::read(&mut self.conn).await?);
+        Ok(result)
     }
 
     /// Sends SQL to the server. Fails if it names a shard that is not on the replica set of its `part`.

@@ -11,7 +11,16 @@ pub struct Server(Mysqld);
 
 impl Server {
     pub async fn start() -> Result<Self> {
-        let server = Self(Mysqld::start(SETTINGS).await?);
+        Self::start_with(&[]).await
+    }
+
+    /// A server on which the case of table names and aliases does not matter.
+    pub async fn start_ignoring_case() -> Result<Self> {
+        Self::start_with(&["--lower-case-table-names=1"]).await
+    }
+
+    async fn start_with(options: &[&str]) -> Result<Self> {
+        let server = Self(Mysqld::start(&[SETTINGS, options].concat()).await?);
         server.connect("mysql").await?.query_drop(ZONE).await?;
         Ok(server)
     }

@@ -50,6 +50,14 @@ impl TestKeyspace {
     pub fn owners(&self, from: &[u8], to: &[u8]) -> Vec<usize> {
         (self.owners)(from, to)
     }
+
+    /// The name under which a table's definition is kept, as in a router's catalog.
+    fn spelling(&self, table: &[u8]) -> Vec<u8> {
+        let vschema = self.vschema.as_ref();
+        vschema
+            .map_or(table.into(), |it| it.spelling(table))
+            .into_owned()
+    }
 }
 
 impl World {
@@ -122,21 +130,21 @@ impl World {
     pub fn learn(&mut self, keyspace: &str, table: Vec<u8>, columns: Vec<Column>) {
         let place = self.places.iter_mut().find(|it| it.name == keyspace);
         if let Some(place) = place {
-            place.columns.insert(table, columns);
+            place.columns.insert(place.spelling(&table), columns);
         }
     }
 
     pub fn learn_keys(&mut self, keyspace: &str, table: Vec<u8>, keys: Keys) {
         let place = self.places.iter_mut().find(|it| it.name == keyspace);
         if let Some(place) = place {
-            place.keys.insert(table, keys);
+            place.keys.insert(place.spelling(&table), keys);
         }
     }
 
     pub fn learn_details(&mut self, keyspace: &str, table: Vec<u8>, details: Details) {
         let place = self.places.iter_mut().find(|it| it.name == keyspace);
         if let Some(place) = place {
-            place.details.insert(table, details);
+            place.details.insert(place.spelling(&table), details);
         }
     }
 
@@ -173,11 +181,13 @@ impl Catalog for World {
     }
 
     fn columns(&self, keyspace: &str, table: &[u8]) -> Option<&[Column]> {
-        self.place(keyspace)?.columns.get(table).map(|it| &it[..])
+        let place = self.place(keyspace)?;
+        place.columns.get(&place.spelling(table)).map(|it| &it[..])
     }
 
     fn details(&self, keyspace: &str, table: &[u8]) -> Option<&Details> {
-        let known = self.place(keyspace)?.details.get(table);
+        let place = self.place(keyspace)?;
+        let known = place.details.get(&place.spelling(table));
         known.or((!self.has_server).then_some(Details::NONE))
     }
 
@@ -230,6 +240,7 @@ impl Catalog for World {
     }
 
     fn keys(&self, keyspace: &str, table: &[u8]) -> Option<&Keys> {
-        self.place(keyspace)?.keys.get(table)
+        let place = self.place(keyspace)?;
+        place.keys.get(&place.spelling(table))
     }
 }

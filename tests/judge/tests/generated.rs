@@ -16,6 +16,7 @@ async fn generated_statements_return_the_same_results_on_shards_as_on_one_server
         shards: vec![2, 4, 16],
         sets: vec![1, 2],
         router: None,
+        has_known: true,
         time_max: Duration::MAX,
     })
     .await?;

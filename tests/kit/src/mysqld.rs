@@ -49,7 +49,9 @@ impl Mysqld {
     pub async fn start(options: &[&str]) -> anyhow::Result<Self> {
         let folder = TempDir::with_prefix("vt-mysqld-")?;
         let data = folder.path().join("data");
-        create_data(&data)?;
+        // mysqld accepts this option only with the value that it was initialised with.
+        let is_fixed = |it: &&str| it.starts_with("--lower-case-table-names");
+        copy_template(&data, options.iter().copied().find(is_fixed))?;
         Self::start_in(folder, data, options).await
     }
 
@@ -173,16 +175,21 @@ pub fn template_dir() -> Option<PathBuf> {
 
 /// Creates an empty server's data directory by copying a pre-initialised one, because initialising takes seconds.
 pub fn create_data(data: &Path) -> anyhow::Result<()> {
+    copy_template(data, None)
+}
+
+fn copy_template(data: &Path, option: Option<&str>) -> anyhow::Result<()> {
     let mut copy = Command::new("cp");
-    let status = copy.arg("-r").arg(template()?).arg(data).status()?;
+    let status = copy.arg("-r").arg(template(option)?).arg(data).status()?;
     ensure!(status.success(), "cannot create {}", data.display());
     Ok(())
 }
 
-fn template() -> anyhow::Result<PathBuf> {
+fn template(option: Option<&str>) -> anyhow::Result<PathBuf> {
     // Keep one pre-initialised directory per mysqld binary: mysqld cannot start on a newer version's data.
     let (mysqld, mut hasher) = (program("mysqld")?, DefaultHasher::new());
     (&mysqld, mysqld.metadata()?.modified()?, OPTIONS).hash(&mut hasher);
+    option.inspect(|it| it.hash(&mut hasher));
     let templates = cache()?.join("test-data");
     let template = templates.join(format!("{:016x}", hasher.finish()));
     fs::create_dir_all(&templates)?;
@@ -193,6 +200,7 @@ fn template() -> anyhow::Result<PathBuf> {
         let data = folder.path().join("data");
         let mut initialize = command(&data, folder.path())?;
         initialize.args(["--initialize-insecure", "--skip-log-bin"]);
+        initialize.args(option);
         ensure!(initialize.status()?.success(), log_in(folder.path()));
         // This file holds the `server_uuid`, which must differ between servers.
         fs::remove_file(data.join("auto.cnf"))?;

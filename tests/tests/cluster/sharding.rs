@@ -116,6 +116,7 @@ pub async fn generated_statements(cluster: &LocalCluster) -> anyhow::Result<()> 
         shards: vec![4],
         sets: vec![2],
         router: Some(router.options(None)),
+        has_known: false,
         time_max: Duration::MAX,
     };
     let report = generate::generate(&wish).await?;

@@ -1,38 +1,40 @@
 //! Creates the tables of one seed, unsharded and sharded, and compares the results of a statement on both.
 
+mod blame;
+mod known;
 mod transactions;
 
 use anyhow::{Context, Result, ensure};
 use mysql_async::prelude::Queryable;
 use mysql_async::{Conn, Opts, OptsBuilder, Row, Value};
+use vt_sql::ddl::NameCase;
 
 use super::dice::Dice;
-use super::differences::{refusal, with_zeroed_dates};
+use super::differences::refusal;
 use super::expression::Writer;
 use super::tables::{self, Table};
 use super::values::Kind;
-use super::{prepared, reason};
-use crate::nondeterminism::{Judgement, ReorderedTables, by_chance, by_index, has_order};
+use super::{prepared, reason, spelling};
+use crate::eof_packets::EofPackets;
+use crate::nondeterminism::{Judgement, ReorderedTables, by_chance, by_index};
 use crate::one_server::OneServer;
 use crate::report::Report;
 use crate::server::Server;
-use crate::shrink::smaller;
-use crate::statement_result::{Difference, StatementResult, run_with};
+use crate::statement_result::{StatementResult, run_with};
+use crate::warnings::{self, Warnings};
 use crate::world::World;
 
 const KEYSPACE: &str = "judge";
 const UNSHARDED: &str = "office";
-/// The maximum number of attempts to shrink a statement that gave a wrong result.
-const TRIES: usize = 150;
-const UNTRANSFORMED: &str = "SET optimizer_switch = 'semijoin=off,materialization=off'";
 
 /// Session settings occasionally applied to the sharded and unsharded sessions. Each line sets the same variables.
-const SESSIONS: [&str; 5] = [
+const SESSIONS: [&str; 6] = [
     "SET time_zone = '+00:00', sql_mode = DEFAULT, div_precision_increment = DEFAULT",
     "SET time_zone = '+05:30', sql_mode = DEFAULT, div_precision_increment = 9",
     "SET time_zone = '-11:00', sql_mode = 'ONLY_FULL_GROUP_BY', div_precision_increment = DEFAULT",
     "SET time_zone = '+00:00', sql_mode = 'TRADITIONAL,ONLY_FULL_GROUP_BY,NO_UNSIGNED_SUBTRACTION', div_precision_increment = 1",
     "SET time_zone = 'Europe/Berlin', sql_mode = DEFAULT, div_precision_increment = DEFAULT",
+    "SET time_zone = 'Europe/Berlin', sql_mode = 'ONLY_FULL_GROUP_BY', div_precision_increment = DEFAULT",
 ];
 /// Values that old applications and daylight saving time leave in a table. Each list goes into one column of its kind, in
 /// this percentage of the seeds.
@@ -73,6 +75,14 @@ impl Side {
         }
     }
 
+    /// The warnings of the last statement.
+    async fn warnings(&mut self) -> Result<Warnings> {
+        match self {
+            Side::OneServer(it) => Ok(it.warnings.clone()),
+            Side::Router(it) => warnings::read(it).await,
+        }
+    }
+
     fn conn(&mut self) -> &mut Conn {
         match self {
             Side::OneServer(it) => &mut it.conn,
@@ -98,6 +108,10 @@ pub struct SeedComparison {
     session: &'static str,
     /// Whether mysqld ran the current statement on the unsharded tables without crashing.
     is_harmless: bool,
+    /// Whether the server has `lower_case_table_names`.
+    ignores_case: bool,
+    /// The session with the router that is not in use. One of the two lacks CLIENT_DEPRECATE_EOF.
+    spare: Option<(Side, EofPackets)>,
 }
 
 impl SeedComparison {
@@ -109,11 +123,14 @@ impl SeedComparison {
     ) -> Result<Self> {
         let parsed = vt_vschema::Keyspace::parse(&tables::vschema());
         let compiled = parsed.ok().and_then(|it| it.document.compile().ok());
+        let mut compiled = compiled.context("vschema")?;
+        let mut whole = server.connect("").await?;
+        let ignores_case = whole.query_first("SELECT @@lower_case_table_names").await? == Some(1);
+        compiled.name_case = ignores_case.then_some(NameCase::Insensitive);
         let mut world = World::default();
         world.add(UNSHARDED, None, 1);
-        world.add(KEYSPACE, Some(compiled.context("vschema")?), shards);
+        world.add(KEYSPACE, Some(compiled), shards);
         world.default = Some(KEYSPACE.to_owned());
-        let mut whole = server.connect("").await?;
         for place in &world.places {
             let shards = place.shards.iter().filter(|_| router.is_none());
             for schema in shards.map(|it| &it.schema).chain([&place.name]) {
@@ -124,6 +141,7 @@ impl SeedComparison {
             }
         }
         world.collation = whole.query_first("SELECT @@collation_connection").await?;
+        let mut spare = None;
         let side = match router {
             None => Side::OneServer(Box::new(OneServer::new(world, server.connect("").await?))),
             Some(router) => {
@@ -134,6 +152,10 @@ impl SeedComparison {
                 for keyspace in [UNSHARDED, KEYSPACE] {
                     create(&mut conn, keyspace, tables).await?;
                 }
+                let relay = EofPackets::start(conn.opts()).await?;
+                let mut other = Conn::new(relay.options().db_name(Some(KEYSPACE))).await?;
+                other.query_drop("SET time_zone = '+00:00'").await?;
+                spare = Some((Side::Router(other), relay));
                 Side::Router(conn)
             }
         };
@@ -149,6 +171,8 @@ impl SeedComparison {
             origin: String::new(),
             session: SESSIONS[0],
             is_harmless: false,
+            ignores_case,
+            spare,
         })
     }
 
@@ -206,26 +230,43 @@ impl SeedComparison {
         self.origin = origin;
     }
 
+    async fn set_session(&mut self, setting: &'static str) -> Result<()> {
+        self.control(setting).await?;
+        self.reordered.set(setting).await?;
+        self.session = setting;
+        if let Side::OneServer(sharded) = &mut self.side {
+            sharded.world.has_own_precision = !setting.ends_with("increment = DEFAULT");
+            sharded.world.has_fixed_offset = Some(!setting.contains("Berlin"));
+            sharded.world.is_lenient = setting.contains("sql_mode = 'ONLY_FULL_GROUP_BY'");
+        }
+        Ok(())
+    }
+
+    fn spelled(&self, sql: String, dice: &mut Dice) -> String {
+        if self.ignores_case {
+            spelling::with_any_case(&sql, dice)
+        } else {
+            sql
+        }
+    }
+
     pub async fn next(&mut self, writer: &mut Writer<'_>, report: &mut Report) -> Result<()> {
         if writer.dice.chance(3) {
-            let setting = writer.dice.word(&SESSIONS);
-            self.control(setting).await?;
-            self.reordered.set(setting).await?;
-            self.session = setting;
-            if let Side::OneServer(sharded) = &mut self.side {
-                sharded.world.has_own_precision = !setting.ends_with("increment = DEFAULT");
-                sharded.world.has_fixed_offset = Some(!setting.contains("Berlin"));
-                sharded.world.is_lenient = setting.contains("sql_mode = 'ONLY_FULL_GROUP_BY'");
+            if let Some((spare, _)) = &mut self.spare {
+                std::mem::swap(&mut self.side, spare);
             }
+            self.set_session(writer.dice.word(&SESSIONS)).await?;
         }
         // Only a real router supports prepared statements with parameters.
         if matches!(self.side, Side::Router(_)) && writer.dice.chance(15) {
             return self.prepared(writer, report).await;
         }
         if !writer.dice.chance(20) {
-            return self.read(&writer.statement(), report).await;
+            let sql = self.spelled(writer.statement(), &mut writer.dice);
+            return self.read(&sql, report).await;
         }
         let (sql, table) = writer.change();
+        let sql = self.spelled(sql, &mut writer.dice);
         let view = writer.tables.iter().find(|it| it.name == table);
         let table = view.and_then(|it| it.base).unwrap_or(table);
         self.write(&sql, &[], table, &mut writer.dice, report).await
@@ -334,6 +375,10 @@ impl SeedComparison {
         for difference in expected.other_types(&found) {
             report.add_type(&difference, sql);
         }
+        if expected.code().is_none() && expected.is_like(&found) {
+            self.compare_warnings(sql, report).await?;
+            self.compare_found_rows(sql, report).await?;
+        }
         Ok(Some((expected, found)))
     }
 
@@ -341,9 +386,6 @@ impl SeedComparison {
         let Some((expected, found)) = self.counted(sql, &[], report).await? else {
             return Ok(());
         };
-        if expected.code().is_none() && expected.is_like(&found) {
-            self.compare_found_rows(sql, report).await?;
-        }
         // Save the SQL that was sent now: a rerun may use another plan, as the server's estimates change over time.
         let sent = self.side.sent();
         match self.judge(sql, &expected, &found).await? {
@@ -371,6 +413,20 @@ impl SeedComparison {
         Ok(())
     }
 
+    /// Compares the warnings of a statement that has just succeeded on both sides.
+    async fn compare_warnings(&mut self, sql: &str, report: &mut Report) -> Result<()> {
+        let expected = warnings::read(&mut self.whole).await?;
+        let found = self.side.warnings().await?;
+        for difference in warnings::differences(sql, &expected, &found) {
+            if warnings::DOCUMENTED.contains(&&difference[..]) {
+                report.add_type(&difference, sql);
+            } else {
+                self.tell(sql, &format!("{difference}\n{}", self.side.sent()), report);
+            }
+        }
+        Ok(())
+    }
+
     /// Compares FOUND_ROWS() in the sharded and unsharded sessions. Call it right after a query whose results matched.
     async fn compare_found_rows(&mut self, sql: &str, report: &mut Report) -> Result<()> {
         const QUERY: &str = "SELECT FOUND_ROWS()";
@@ -389,76 +445,6 @@ impl SeedComparison {
             }
         }
         Ok(())
-    }
-
-    async fn judge(
-        &mut self,
-        sql: &str,
-        expected: &StatementResult,
-        found: &StatementResult,
-    ) -> Result<Judgement> {
-        match expected.difference(found) {
-            None => Ok(Judgement::Right),
-            Some(Difference::Order) if !has_order(sql.as_bytes()) => Ok(Judgement::Right),
-            Some(Difference::Columns) => self.reordered.judge_names(sql.as_bytes(), found).await,
-            _ => Ok(
-                match self
-                    .reordered
-                    .judge(sql.as_bytes(), expected, found)
-                    .await?
-                {
-                    Judgement::Wrong if expected.is_like(&with_zeroed_dates(found)) => {
-                        Judgement::Fault
-                    }
-                    Judgement::Wrong if self.agree_untransformed(sql).await? => Judgement::Fault,
-                    other => other,
-                },
-            ),
-        }
-    }
-
-    async fn agree_untransformed(&mut self, sql: &str) -> Result<bool> {
-        self.control(UNTRANSFORMED).await?;
-        let (expected, found) = self.both(sql).await?;
-        self.control("SET optimizer_switch = DEFAULT").await?;
-        Ok(expected.difference(&found).is_none()
-            || expected.is_like(&found) && !has_order(sql.as_bytes()))
-    }
-
-    /// Runs a write again without the optimizer's transformations of subqueries, on the one server alone.
-    async fn change_agrees_untransformed(
-        &mut self,
-        (sql, values): (&str, &[Value]),
-        table: &str,
-        found: &StatementResult,
-    ) -> Result<bool> {
-        self.whole
-            .query_drop(format!("ROLLBACK; BEGIN; {UNTRANSFORMED}"))
-            .await?;
-        let again = run_with(&mut self.whole, sql.as_bytes(), values).await?;
-        self.whole
-            .query_drop("SET optimizer_switch = DEFAULT")
-            .await?;
-        let (whole, parts) = self.both(&format!("SELECT * FROM {table}")).await?;
-        Ok(again.is_like(found) && whole.is_like(&parts))
-    }
-
-    /// Tries to find a shorter statement that also gives a wrong result, with the same error codes.
-    async fn shrink(&mut self, sql: &str, codes: (Option<u16>, Option<u16>)) -> Result<String> {
-        let mut small = sql.to_owned();
-        let mut texts = smaller(sql.as_bytes()).into_iter();
-        for _ in 0..TRIES {
-            let Some(text) = texts.next() else { break };
-            let text = String::from_utf8_lossy(&text).into_owned();
-            let (expected, found) = self.both(&text).await?;
-            if (expected.code(), found.code()) == codes
-                && self.judge(&text, &expected, &found).await? == Judgement::Wrong
-            {
-                texts = smaller(text.as_bytes()).into_iter();
-                small = text;
-            }
-        }
-        Ok(small)
     }
 
     fn tell(&self, sql: &str, details: &str, report: &mut Report) {

@@ -70,7 +70,10 @@ impl Writer<'_> {
                     self.condition(fields, depth),
                     self.value(fields, Class::Number, depth),
                 );
-                format!("CASE WHEN {when} THEN {one} ELSE {other} END")
+                match when.len() % 3 {
+                    0 => format!("IF({when}, {one}, {other})"),
+                    _ => format!("CASE WHEN {when} THEN {one} ELSE {other} END"),
+                }
             }
             10 => format!(
                 "({one} % 7) * ({} % 7)",

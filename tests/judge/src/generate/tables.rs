@@ -156,7 +156,32 @@ const OTHERS: [(&str, Kind); 30] = [
 
 /// Generates all tables. `has_vectors` allows VECTOR columns, which need MySQL 9.
 pub fn tables(dice: &mut Dice, has_vectors: bool) -> Vec<Table> {
-    let mut all = Vec::from_iter(FORMS.iter().map(|form| table(form, dice, has_vectors)));
+    with_views(Vec::from_iter(
+        FORMS.iter().map(|form| table(form, dice, has_vectors)),
+    ))
+}
+
+/// The same tables for every seed. Each has a column of every name, and `member.label` is NOT NULL.
+pub fn fixed_tables() -> Vec<Table> {
+    let all = FORMS.iter().map(|form| {
+        let mut table = table(form, &mut Dice::new(0), false);
+        table.columns.truncate(table.primary_count);
+        for (name, kind) in OTHERS.into_iter().filter(|it| it.1.is_comparable()) {
+            if table.columns.iter().all(|it| it.name != name) {
+                let is_nullable = (table.name, name) != ("member", "label");
+                table.columns.push(Column {
+                    name,
+                    kind,
+                    is_nullable,
+                });
+            }
+        }
+        table
+    });
+    with_views(all.collect())
+}
+
+fn with_views(mut all: Vec<Table>) -> Vec<Table> {
     for (name, base) in VIEWS {
         let view = all.iter().find(|it| it.name == base).map(|it| Table {
             name,
@@ -312,6 +337,12 @@ pub fn vschema() -> String {
         json!([by("hash", &["id"]), by("by_phone", &["phone"])]);
     tables["by_phone"]["column_vindexes"] = json!([by("hash", &["phone"])]);
     json!({"sharded": true, "vindexes": vindexes, "tables": tables}).to_string()
+}
+
+/// Whether `word` is the name of a generated table or view, without its keyspace.
+pub fn is_table(word: &str) -> bool {
+    let mut names = FORMS.iter().map(|it| it.0).chain(VIEWS.map(|it| it.0));
+    names.any(|it| it.rsplit('.').next() == Some(word))
 }
 
 /// Whether `word` is the name of a generated table or column.

@@ -18,6 +18,10 @@ pub const GROUPS: &[&str] = &[
     "person/session: SELECT COUNT(*) AS n FROM {a} GROUP BY [{a.key} COLLATE utf8mb4_general_ci|LOWER({a.key})|{a.key}] \
         ORDER BY n DESC[| {limit}]",
     "SELECT {a.key}, {a.sum} FROM {a}[| JOIN {b} ON {a.tie.b}]{a.where} GROUP BY {a.key} WITH ROLLUP",
+    "SELECT [{a.group}|{a.any}|{a.computed}] AS g, [{a.sum}|MAX('ab')|'total'|{a.summary}] FROM {a}[| JOIN {b} ON {a.on.b}]{a.where} GROUP BY g WITH ROLLUP \
+        [UNION|UNION ALL|EXCEPT] SELECT {c.any}, {c.any2} FROM {c}{c.where}",
+    "SELECT {c.any}, {c.any2}, 1 FROM {c}{c.where} UNION [|ALL ]SELECT {a.any} AS g, {a.number} % 2 AS h, {a.sum} FROM {a}{a.where} \
+        GROUP BY g, h WITH ROLLUP",
     // Groups by a column other than the sharding key.
     "SELECT {a.group} AS g, {a.sum} AS n, {a.summary} FROM {a}{a.where} GROUP BY [g|1|{a.group}][| HAVING [n|{a.sum3}] {enough}]\
         [| ORDER BY [n{direction}, g|2 DESC, 1|g{direction}|{a.sum3}, 1][| {limit}]]",
