@@ -3,10 +3,9 @@
 import os
 import shutil
 import subprocess
+import tomllib
 from collections.abc import Callable
 from pathlib import Path
-
-import tomllib
 
 from ..cluster import MAIN, SECOND, Cluster, kill
 from ..expect import PATIENCE_SECONDS, contains, equal, expect, fails, until
