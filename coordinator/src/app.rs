@@ -177,15 +177,7 @@ impl App {
         let page = http::Page::new(console, self.handle, self.metrics);
         let http = spawn(http::serve(self.http_incoming, page, stop_servers.clone()));
         let node = AbortOnDropHandle::new(thread.handle.spawn(beginning.run(group, stop)));
-        let mut parts = Parts { grpc, http };
-        let outcome = tokio::select! {
-            outcome = node => outcome.context("the coordinator's main loop has failed")?,
-            outcome = parts.ended() => outcome,
-        };
-        stop_servers.cancel();
-        parts.drain().await;
-        info!("coordinator stopped");
-        outcome
+        Parts { grpc, http }.serve(node, &stop_servers).await
     }
 }
 
@@ -322,6 +314,18 @@ struct Parts {
 }
 
 impl Parts {
+    /// Runs until the node or a server ends, and then stops the servers.
+    async fn serve(mut self, node: Part, stop: &CancellationToken) -> anyhow::Result<()> {
+        let outcome = tokio::select! {
+            outcome = node => outcome.context("the coordinator's main loop has failed")?,
+            outcome = self.ended() => outcome,
+        };
+        stop.cancel();
+        self.drain().await;
+        info!("coordinator stopped");
+        outcome
+    }
+
     /// Returns an error as soon as one of the servers ends unexpectedly.
     async fn ended(&mut self) -> anyhow::Result<()> {
         let (name, outcome) = tokio::select! {

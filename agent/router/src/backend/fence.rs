@@ -79,9 +79,10 @@ impl Sending<'_> {
             let name = || keyspace.name.to_string();
             let mut handovers = keyspace.handovers_since(&planned.snapshot).iter();
             if handovers.any(|it| it.from == *set && self.may_use(keyspace, Some(&it.schemas))) {
-                return Err(match self.state.common.may_replan {
-                    true => RouterError::RoutingChanged(name()),
-                    false => WorkflowError::SwitchedInStatement(name()).into(),
+                return Err(if self.state.common.may_replan {
+                    RouterError::RoutingChanged(name())
+                } else {
+                    WorkflowError::SwitchedInStatement(name()).into()
                 });
             }
             // Open transactions are not held, so that they can end. One that has not read the shards yet does not keep
