@@ -18,6 +18,7 @@ const SAME: &[&str] = &[
     "SELECT founded, @@sql_mode FROM town WHERE FALSE OR id > 9",
     "SELECT founded, LENGTH(id) FROM town WHERE id IN (SELECT id FROM town) ORDER BY id",
     "SELECT MIN(founded), MAX(founded) FROM town",
+    "SELECT CONCAT(CASE id WHEN 1 THEN 0.5 ELSE zip END) FROM town ORDER BY id",
     "SELECT CASE id WHEN 1 THEN zip ELSE 'x' END, ELT(1, zip), LOCATE('0', zip), GREATEST(zip, '0') FROM town ORDER BY id",
     "SET @one = 1, @own = DATABASE()",
     "SELECT zip, @one FROM town ORDER BY id",
@@ -44,6 +45,8 @@ const SAME: &[&str] = &[
     "SELECT body FROM letter WHERE id >= 20 ORDER BY id",
     "CREATE VIEW noted AS SELECT id AS number, note AS words FROM sample WHERE id < 30",
     "INSERT INTO noted VALUES (4, 'e'), (5, 'f') ON DUPLICATE KEY UPDATE words = CONCAT(words, VALUES(words))",
+    "REPLACE INTO noted VALUES (5, 'x')",
+    "SELECT * FROM noted ORDER BY number",
     "UPDATE noted JOIN author ON id = number SET words = CONCAT(words, name)",
     "DELETE noted FROM noted JOIN book ON book.id = number - 8",
     "SELECT * FROM sample WHERE id IN (0, 4, 5, 12, 2147483647) ORDER BY id",
@@ -177,10 +180,7 @@ async fn refusals(whole: &mut Conn, split: &mut Conn) -> Result<()> {
             expect(conn, sql, error).await?;
         }
     }
-    expect(split, "REPLACE INTO noted VALUES (4, 'x')", Some(1235)).await?;
     expect(split, "SELECT 1 FROM noted USE INDEX (PRIMARY)", Some(1176)).await?;
-    let printed = "SELECT CONCAT(CASE id WHEN 1 THEN 0.5 ELSE zip END) FROM town";
-    expect(split, printed, Some(1235)).await?;
     let upsert =
         "INSERT INTO town (id) SELECT id FROM tag ON DUPLICATE KEY UPDATE zip = (tag.name = 'FIX')";
     expect(split, upsert, Some(1235)).await?;
