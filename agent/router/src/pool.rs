@@ -84,6 +84,7 @@ pub struct Pool {
     kills: Rc<Limit>,
     /// The KILL connections that are on their way to the next waiter.
     spare_kills: RefCell<Vec<(Endpoint, Box<Connection>)>>,
+    closed: tokio::sync::Mutex<Option<fence::Closed>>,
     /// `None` in the small pool for the router's own statements, which are never held back.
     overload: Option<Arc<Overload>>,
     /// Whether a server's connections are nearly used up, or slow statements are held back.
@@ -111,6 +112,7 @@ impl Pool {
             shares: RefCell::default(),
             kills,
             spare_kills: RefCell::default(),
+            closed: Default::default(),
             overload,
             is_crowded: Cell::new(false),
             contents: RefCell::default(),
@@ -277,6 +279,7 @@ impl Pool {
     fn close_expired(&self) {
         let now = Instant::now();
         drop(self.spare_kills.take());
+        drop(self.closed.try_lock().map(|mut it| it.take()));
         let mut stale = Vec::new();
         self.buckets.borrow_mut().retain(|_, bucket| {
             stale.extend(bucket.take_stale(now, self.limits.idle));

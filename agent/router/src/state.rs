@@ -40,7 +40,7 @@ use super::pool::settings::Settings;
 pub use database::{Database, Role, SYSTEM_SCHEMAS, parse_database};
 pub use locks::{LockChange, Locks};
 pub use pins::{Pins, TemporaryTable, Xa};
-pub use prepared::{PREPARE_TEXT_OFFSET, Prepared};
+pub use prepared::{NamedStatement, PREPARE_TEXT_OFFSET, Prepared};
 pub use session_wide::{Account, CommonState};
 pub use timer::Timer;
 pub use written::{Writes, Written};
@@ -94,16 +94,6 @@ pub enum Broken {
 pub struct Lease {
     pub connection: Box<Connection>,
     pub place: Rc<ServerPlace>,
-}
-
-/// A statement from SQL's PREPARE that is planned over shards, or checked, each time it runs.
-#[derive(Debug)]
-pub struct NamedStatement {
-    /// The session's database when it was prepared.
-    pub database: String,
-    pub sql: Vec<u8>,
-    /// The session's connection has prepared it too, and runs it after the router's check.
-    pub is_on_server: bool,
 }
 
 /// How a transaction's additional server connection takes part in the commit, which may use XA to be atomic.

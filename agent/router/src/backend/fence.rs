@@ -5,15 +5,11 @@ use std::sync::Arc;
 
 use vt_proto::routing::{KeyspaceRoute, RoutingSnapshot};
 
-use super::internal::error_of;
 use super::moving::SwitchWait;
-use super::own_account::OwnAccount;
-use super::{Request, Target, Worker};
+use super::{Request, Worker};
 use crate::error::{RouterError, WorkflowError};
 use crate::pool::place::ServerPlace;
 use crate::state::State;
-
-const CLOSED_SCHEMAS: &[u8] = b"SELECT schema_name FROM information_schema.schemata_extensions WHERE options LIKE '%READ ONLY=1%'";
 
 /// A keyspace for which a request must wait until the routing is newer than `routing`.
 pub struct Obstacle {
@@ -92,7 +88,7 @@ impl Sending<'_> {
                 && (keyspace.shards.iter())
                     .any(|it| it.replica_set == *set && schemas.contains(&it.schema))
                 && self.may_use(keyspace, Some(schemas))
-                && self.are_closed(worker, schemas).await?
+                && self.are_closed(worker, &routing, schemas).await
             {
                 return Ok(Some(Obstacle {
                     keyspace: name(),
@@ -125,19 +121,22 @@ impl Sending<'_> {
             || request.may_write && self.state.prepared_keyspaces.contains(name)
     }
 
-    /// No switch is decided before all its schemas are read-only.
-    async fn are_closed(&self, worker: &Worker, schemas: &[String]) -> Result<bool, RouterError> {
-        let target = Target {
-            replica_set: self.place.replica_set.clone().into(),
-            schema: "information_schema".into(),
+    /// No switch is decided before all its schemas are read-only. True also if the primary cannot tell.
+    async fn are_closed(
+        &self,
+        worker: &Worker,
+        routing: &RoutingSnapshot,
+        schemas: &[String],
+    ) -> bool {
+        let set = routing.replica_set(&self.place.replica_set);
+        let Some((_, primary)) = set.and_then(|it| it.primary.as_ref()) else {
+            return true;
         };
-        let own = OwnAccount::of(worker, self.state);
-        let closed = own.catalog_rows_at(target, CLOSED_SCHEMAS).await;
-        let closed = closed.map_err(error_of)?.concat();
-        let is_closed = |schema: &String| {
-            let mut names = closed.iter().flatten();
-            names.any(|it| it.eq_ignore_ascii_case(schema.as_bytes()))
-        };
-        Ok(schemas.iter().all(is_closed))
+        let closed = worker.pool.closed_schemas(primary).await;
+        closed.is_none_or(|closed| {
+            let is_closed =
+                |schema: &String| closed.iter().any(|it| it.eq_ignore_ascii_case(schema));
+            schemas.iter().all(is_closed)
+        })
     }
 }

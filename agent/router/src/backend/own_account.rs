@@ -80,10 +80,6 @@ impl<'a> OwnAccount<'a> {
         rows_of(&self.run(self.session(), part).await?.1)
     }
 
-    pub async fn catalog_rows_at(self, target: Target, sql: &[u8]) -> Result<Vec<Row>, Failure> {
-        rows_of(&self.run_at(self.session(), target, sql).await?.1)
-    }
-
     pub async fn table_rows(self, keyspace: &str, part: &Part) -> Result<Vec<Row>, Failure> {
         rows_of(&self.run(self.session_in(keyspace)?, part).await?.1)
     }
@@ -93,24 +89,15 @@ impl<'a> OwnAccount<'a> {
     }
 
     /// Runs one planned statement in the session `state`. An error from the server becomes a `Failure`.
-    async fn run(self, state: State, part: &Part) -> Result<(Summary, Vec<u8>), Failure> {
+    async fn run(self, mut state: State, part: &Part) -> Result<(Summary, Vec<u8>), Failure> {
         let replica_set = self.worker.catalog.set(part.set);
         let target = Target {
             replica_set: replica_set.ok_or(RouterError::NoKeyspace)?,
             schema: part.schema.as_str().into(),
         };
-        self.run_at(state, target, &part.text.bytes).await
-    }
-
-    async fn run_at(
-        self,
-        mut state: State,
-        target: Target,
-        sql: &[u8],
-    ) -> Result<(Summary, Vec<u8>), Failure> {
         let settings = SETTINGS.map(|(name, value)| (name.into(), value.into()));
         state.common.settings = Rc::new(settings.into());
-        let mut request = request(sql, &state)?;
+        let mut request = request(&part.text.bytes, &state)?;
         // The statement leaves no session state on the connection, so the next one needs no reset.
         (request.traits, request.keeps_insert_id) = (Traits::NONE, true);
         request.target = Some(target);

@@ -15,6 +15,16 @@ use crate::users::Needs;
 /// Where the text begins in the packets of a COM_STMT_PREPARE.
 pub const PREPARE_TEXT_OFFSET: usize = HEADER_LENGTH + 1;
 
+/// A statement from SQL's PREPARE that is planned over shards, or checked, each time it runs.
+#[derive(Debug)]
+pub struct NamedStatement {
+    /// The session's database when it was prepared.
+    pub database: String,
+    pub sql: Vec<u8>,
+    /// The session's connection has prepared it too, and runs it after the router's check.
+    pub is_on_server: bool,
+}
+
 /// A prepared statement of the session. It is prepared again on whichever connection runs it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Prepared {
