@@ -222,14 +222,21 @@ pub async fn are_refused_by_name_where_they_would_change(bed: &mut Testbed) {
             ],
         )
         .await;
-        let [mut spread, _] = sessions(bed, setting).await;
+        let [mut spread, mut whole] = sessions(bed, setting).await;
         // Sorting by `id + 0` makes the router copy the JSON to another server. With plain `id` it merges rows itself.
         let query = match column {
             "doc" => "SELECT * FROM sample ORDER BY id + 0 LIMIT 5",
             _ => "SELECT * FROM sample ORDER BY id LIMIT 5",
         };
-        // Skip the SELECT for the TIMESTAMP column: a query correctly shows its local time, and need not fail.
-        let query = (column != "seen").then_some(query);
+        // A query shows the stored date, and the local time of the TIMESTAMP, so it need not fail.
+        if column == "day" {
+            let expected: Vec<mysql_async::Row> = whole.query(query).await.unwrap();
+            let found: Vec<mysql_async::Row> = spread.query(query).await.unwrap();
+            let values =
+                |rows: Vec<_>| Vec::from_iter(rows.into_iter().map(mysql_async::Row::unwrap));
+            assert_eq!(values(found), values(expected));
+        }
+        let query = (column == "doc").then_some(query);
         for sql in [
             "UPDATE sample SET id = 6 WHERE id = 1",
             "UPDATE sample SET id = id + 7 ORDER BY id LIMIT 2",
@@ -237,7 +244,7 @@ pub async fn are_refused_by_name_where_they_would_change(bed: &mut Testbed) {
         .into_iter()
         .chain(query)
         {
-            let said = spread.query_drop(sql).await.expect_err(&fill).to_string();
+            let said = spread.query_drop(sql).await.expect_err(sql).to_string();
             assert!(
                 said.contains("1235") && said.contains(&format!("Column {column} ")),
                 "{said}"
