@@ -10,9 +10,6 @@ const INTEGERS: [u8; 5] = [1, 2, 3, 8, 9];
 const FLOAT: u8 = 4;
 const DOUBLE: u8 = 5;
 const DECIMAL: u8 = 246;
-/// Those for TIMESTAMP, DATE and DATETIME.
-const DATES: [u8; 3] = [7, 10, 12];
-const DATE_FORM: &[u8] = b"0000-00-00 00:00:00";
 
 /// Writes values as literals for one session's settings.
 #[derive(Debug, Clone, Copy)]
@@ -96,26 +93,6 @@ pub fn as_derived(value: &Value, derived: u8) -> Option<Value> {
         Some(digits) => Value::Decimal(digits.into_bytes()),
         None => Value::Float(float),
     })
-}
-
-/// The number for a date with a zero month or day. MySQL compares a column with such a parameter in every `sql_mode`, and
-/// with such a number, but may refuse the date's literal.
-pub fn as_number_of_date(value: &Value, derived: u8) -> Option<Value> {
-    let text = match value {
-        _ if !DATES.contains(&derived) => return None,
-        Value::Date(text) | Value::DateTime(text) => text.as_bytes(),
-        Value::Text(text) => text,
-        _ => return None,
-    };
-    let (whole, fraction) = text.split_at(text.len().min(DATE_FORM.len()));
-    let fits = |(byte, form): (&u8, &u8)| byte == form || *form == b'0' && byte.is_ascii_digit();
-    let is_date = [10, DATE_FORM.len()].contains(&whole.len())
-        && whole.iter().zip(DATE_FORM).all(fits)
-        && (fraction.is_empty() || fraction[0] == b'.');
-    let digits = whole.iter().filter(|it| it.is_ascii_digit());
-    let number = Vec::from_iter(digits.chain(fraction).copied());
-    (is_date && is_decimal(&number) && (&text[5..7] == b"00" || &text[8..10] == b"00"))
-        .then_some(Value::Decimal(number))
 }
 
 /// A valid number without its exponent. `None` if no DECIMAL could hold it.

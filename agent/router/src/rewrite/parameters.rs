@@ -1,9 +1,8 @@
 //! Writes the values of a COM_STMT_EXECUTE into the text of its statement.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use vt_planner::sharding::with_names_of_parameters;
-use vt_sql::syntax::{NodeKind, Operator, parse};
 use vt_sql::{Lexer, Span, TokenKind};
 use vt_wire::Malformed;
 use vt_wire::command::Command;
@@ -11,7 +10,7 @@ use vt_wire::packet::{HEADER_LENGTH, Header};
 use vt_wire::prepared::{PARAMETER_COUNT_AVAILABLE, Parameters};
 use vt_wire::values::Value;
 
-use super::literal::{Writer, as_derived, as_number_of_date};
+use super::literal::{Writer, as_derived};
 use crate::error::RouterError;
 use crate::state::State;
 
@@ -34,7 +33,6 @@ pub fn bind(state: &State, payload: &[u8], id: u32, sql: &[u8]) -> Result<Bound,
             *value = converted;
         }
     }
-    compare_dates_as_numbers(state, sql, &mut values, types.map_or(&[], |it| it));
     let length = sql.len();
     let named = with_names_of_parameters(sql, &state.common.lex, state.modes());
     let (sql, values) = with_values(state, named.as_deref().unwrap_or(sql), &values);
@@ -45,49 +43,6 @@ pub fn bind(state: &State, payload: &[u8], id: u32, sql: &[u8]) -> Result<Bound,
         values,
         wants_cursor: flags & !PARAMETER_COUNT_AVAILABLE != 0,
     })
-}
-
-/// Replaces each date with a zero part that is compared with a column. Elsewhere a number would have another meaning.
-fn compare_dates_as_numbers(state: &State, sql: &[u8], values: &mut [Value], types: &[u8]) {
-    use Operator::{Equal, Greater, GreaterEqual, Less, LessEqual, NotEqual, NullSafeEqual};
-    let mut pairs = values.iter().zip(types);
-    if !pairs.any(|it| as_number_of_date(it.0, *it.1).is_some()) {
-        return;
-    }
-    let Ok(tree) = parse(sql, &state.common.lex, state.modes()) else {
-        return;
-    };
-    let tree = &tree;
-    let comparisons = tree.descendants(tree.root()).filter(|it| {
-        let compares = matches!(
-            tree.kind(*it),
-            NodeKind::Operator(
-                Equal | NullSafeEqual | NotEqual | Less | LessEqual | Greater | GreaterEqual
-            ) | NodeKind::Between { .. }
-                | NodeKind::In { .. }
-        );
-        compares && tree.child(*it, |it| it == NodeKind::Column).is_some()
-    });
-    let sides = comparisons.flat_map(|it| tree.children(it));
-    let operands = sides.flat_map(|side| {
-        let listed = tree
-            .children(side)
-            .filter(move |_| tree.kind(side) == NodeKind::List);
-        listed.chain([side])
-    });
-    let compared = BTreeSet::from_iter(
-        operands
-            .map(|it| tree.span(it))
-            .map(|it| (it.start, it.end)),
-    );
-    let marks = Lexer::new(sql, &state.common.lex).filter(|it| it.kind == TokenKind::Placeholder);
-    for ((value, derived), mark) in values.iter_mut().zip(types).zip(marks) {
-        if compared.contains(&(mark.span.start, mark.span.end))
-            && let Some(number) = as_number_of_date(value, *derived)
-        {
-            *value = number;
-        }
-    }
 }
 
 /// The values and the flags of an execution.

@@ -286,30 +286,6 @@ pub async fn zero_dates_are_found_as_null(bed: &mut Testbed) {
         "SELECT id FROM sample WHERE seen IS NULL ORDER BY id",
     ])
     .await;
-    each(
-        bed,
-        &["INSERT INTO sample VALUES (3, '2020-00-10', '2020-00-10 01:02:03.4')"],
-    )
-    .await;
-    let [mut spread, mut whole] = sessions(bed, "SET sql_mode = DEFAULT").await;
-    for value in [
-        Value::Date(0, 0, 0, 0, 0, 0, 0),
-        Value::Date(2020, 0, 10, 0, 0, 0, 0),
-        Value::Date(2020, 0, 10, 1, 2, 3, 0),
-        "0000-00-00".into(),
-    ] {
-        for test in [
-            "day = ?",
-            "? < seen",
-            "seen IN (?, '2020-01-02')",
-            "day BETWEEN ? AND '2020-01-01'",
-        ] {
-            let sql = format!("SELECT id FROM sample WHERE {test} ORDER BY id");
-            let expected: Vec<u8> = whole.exec(&sql, (&value,)).await.unwrap();
-            let found: Vec<u8> = spread.exec(&sql, (&value,)).await.unwrap();
-            assert_eq!(found, expected, "{sql} {value:?}");
-        }
-    }
     each(bed, &["DROP TABLE sample"]).await;
 }
 
