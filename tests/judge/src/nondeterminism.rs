@@ -10,7 +10,7 @@ use vt_sql::{
     syntax::{Literal, Modes, NodeId, NodeKind, Operator, parse},
 };
 
-use crate::statement_result::{Difference, StatementResult, run};
+use crate::statement_result::{Cells, Difference, StatementResult, run};
 
 /// The number of row orders that are tried.
 const ORDERS: usize = 24;
@@ -173,6 +173,9 @@ impl ReorderedTables {
                 break;
             }
         }
+        if !is_open && is_folded && self.is_page_with_other_ties(&text, expected, found).await? {
+            return Ok(Judgement::Right);
+        }
         if !is_open {
             return self.judge_by_other_plans(&text, expected, found).await;
         }
@@ -181,6 +184,43 @@ impl ReorderedTables {
         } else {
             Judgement::Open("the answer depends on the order of rows or on indexes".to_owned())
         })
+    }
+
+    /// Whether a page differs only by which of the rows with equal sort keys it has. A window sorts the rows before, so
+    /// their stored order does not show that.
+    async fn is_page_with_other_ties(
+        &mut self,
+        text: &str,
+        expected: &StatementResult,
+        found: &StatementResult,
+    ) -> Result<bool> {
+        let sql = text.as_bytes();
+        let tree = parse(sql, &LexOptions::default(), Modes::default()).ok();
+        let limit = tree.and_then(|tree| {
+            Some(tree.span(tree.child(tree.root(), |it| matches!(it, NodeKind::Limit { .. }))?))
+        });
+        let Some(limit) =
+            limit.filter(|_| has_order(sql) && is_sorted_alike(sql, expected, found) == Some(true))
+        else {
+            return Ok(false);
+        };
+        let mut all = run(
+            &mut self.conn,
+            &[&sql[..limit.start], &sql[limit.end..]].concat(),
+        )
+        .await?
+        .into_rows();
+        let take = |row: Cells| {
+            all.iter()
+                .position(|it| *it == row)
+                .map(|at| all.swap_remove(at))
+        };
+        Ok(found
+            .clone()
+            .into_rows()
+            .into_iter()
+            .map(take)
+            .all(|it| it.is_some()))
     }
 
     async fn judge_by_other_plans(
@@ -203,9 +243,10 @@ impl ReorderedTables {
         let buffered = run(&mut self.conn, text.as_bytes()).await?;
         self.set("SET sql_buffer_result = OFF").await?;
         let materialized = run(&mut self.conn, &with_derived_subqueries(text.as_bytes())).await?;
+        let unsorted = run(&mut self.conn, &without_order(text.as_bytes())).await?;
         let is_ours = |it: &StatementResult| it.is_like(found) && !it.is_like(expected);
         Ok(
-            if [other, unindexed, unmerged, buffered, materialized]
+            if [other, unindexed, unmerged, buffered, materialized, unsorted]
                 .iter()
                 .any(is_ours)
             {
@@ -300,6 +341,21 @@ fn without_index_lookups(sql: &[u8]) -> Vec<u8> {
             span.start..span.end,
             [b"COALESCE(", span.of(sql), b")"].concat(),
         );
+    }
+    text
+}
+
+/// Removes the outermost ORDER BY, unless it chooses rows. To sort groups, MySQL stores an average before it computes with it,
+/// and so loses digits.
+fn without_order(sql: &[u8]) -> Vec<u8> {
+    let mut text = sql.to_vec();
+    if let Ok(tree) = parse(sql, &LexOptions::default(), Modes::default())
+        && tree
+            .child(tree.root(), |it| matches!(it, NodeKind::Limit { .. }))
+            .is_none()
+        && let Some(order) = tree.child(tree.root(), |it| it == NodeKind::OrderBy)
+    {
+        text.drain(tree.span(order).start..tree.span(order).end);
     }
     text
 }

@@ -58,6 +58,8 @@ pub enum Refusal {
     ReadsTarget(String),
     #[error("Field '{0}' doesn't have a default value")]
     NoDefault(String),
+    #[error("Unresolved table name `{0}` in locking clause.")]
+    UnknownInLock(String),
     #[error("REPLACE cannot be executed as it requires deleting rows that are not in the view")]
     HiddenRows,
     #[error("Key '{key}' doesn't exist in table '{table}'")]
@@ -203,6 +205,7 @@ impl Refusal {
             Refusal::NoSuchKey { .. } => 1176,
             Refusal::NoDefault(_) => 1364,
             Refusal::HiddenRows => 3059,
+            Refusal::UnknownInLock(_) => 3568,
             Refusal::Unrouted(_) | Refusal::UnknownTable { .. } | Refusal::StrayRows { .. } => 1146,
             Refusal::NullKey(_) | Refusal::NullLookup { .. } => 1048,
             Refusal::TooManyRows { .. }
@@ -233,6 +236,7 @@ impl Refusal {
             Refusal::OutOfRange { .. } => b"22003",
             Refusal::ReadsTarget(_)
             | Refusal::NoDefault(_)
+            | Refusal::UnknownInLock(_)
             | Refusal::HiddenRows
             | Refusal::Overtaken
             | Refusal::UnsafeUpdate

@@ -376,7 +376,7 @@ impl SeedComparison {
             report.add_type(&difference, sql);
         }
         if expected.code().is_none() && expected.is_like(&found) {
-            self.compare_warnings(sql, report).await?;
+            self.compare_warnings((sql, &expected), report).await?;
             self.compare_found_rows(sql, report).await?;
         }
         Ok(Some((expected, found)))
@@ -404,7 +404,7 @@ impl SeedComparison {
                 let first = expected.beside(&found) + &sent;
                 let (expected, found) = self.both(&small).await?;
                 let details = match expected.difference(&found) {
-                    Some(_) => expected.beside(&found) + &self.side.sent(),
+                    Some(_) => expected.beside(&found) + &self.side.sent() + "at first:\n" + &first,
                     None => format!("right when run again; at first:\n{first}"),
                 };
                 self.tell(&format!("{small}\nfrom {sql}"), &details, report);
@@ -414,12 +414,20 @@ impl SeedComparison {
     }
 
     /// Compares the warnings of a statement that has just succeeded on both sides.
-    async fn compare_warnings(&mut self, sql: &str, report: &mut Report) -> Result<()> {
+    async fn compare_warnings(
+        &mut self,
+        (sql, result): (&str, &StatementResult),
+        report: &mut Report,
+    ) -> Result<()> {
         let expected = warnings::read(&mut self.whole).await?;
         let found = self.side.warnings().await?;
         for difference in warnings::differences(sql, &expected, &found) {
             if warnings::DOCUMENTED.contains(&&difference[..]) {
                 report.add_type(&difference, sql);
+            } else if matches!(result, StatementResult::Changed(0))
+                && self.warns_alike_untransformed(sql, &found).await?
+            {
+                report.add_open("MySQL contradicts itself", sql);
             } else {
                 self.tell(sql, &format!("{difference}\n{}", self.side.sent()), report);
             }

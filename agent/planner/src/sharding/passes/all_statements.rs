@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use vt_sql::syntax::names::Source;
 use vt_sql::{Lexer, Span, TokenKind, splice::Splices, syntax::NodeKind};
 
 use super::pass::{PassOutcome::Unchanged, PassResult, planned, rewritten};
@@ -89,11 +90,40 @@ pub fn complete_catalog(statement: &Statement<'_>, all: &mut [RoutedTable<'_>]) 
     }
 }
 
+/// A union of shards takes over the lock of its table, so no server would see a wrong name after OF.
+fn check_locked_names(statement: &Statement<'_>) -> Result<(), Refusal> {
+    let Statement {
+        tree, names, sql, ..
+    } = statement;
+    for block in &names.blocks {
+        for named in block.locks.iter().flat_map(|it| tree.children(*it)) {
+            let name = tree
+                .span(tree.children(named).last().unwrap_or(named))
+                .name_of(sql);
+            // MySQL compares the spelling, also with `lower_case_table_names`.
+            let mut tables = block.tables.iter().map(|it| names.table(*it));
+            let has_name = tables.any(|table| match (table.alias, &table.source) {
+                (Some(own), _) | (None, &Source::Stored { name: own, .. }) => {
+                    own.name_of(sql) == name
+                }
+                _ => true,
+            });
+            if !has_name {
+                return Err(Refusal::UnknownInLock(
+                    String::from_utf8_lossy(&name).into_owned(),
+                ));
+            }
+        }
+    }
+    Ok(())
+}
+
 pub fn checks<'a>(statement: &Statement<'a>, all: &mut [RoutedTable<'a>]) -> PassResult {
     if constants::stores_time(statement, all) {
         statement.questions.reads_clock.set(true);
     }
     update_delete::check_targets(statement)?;
+    check_locked_names(statement)?;
     for used in
         table::changed(statement, all).filter(|it| statement.is_insert() && it.is_unlisted())
     {

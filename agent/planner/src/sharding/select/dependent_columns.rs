@@ -42,7 +42,16 @@ pub fn put_dependents(
         let Some((mut marks, keys)) = dependents.marks() else {
             continue;
         };
-        if let Some(check) = dependents.check(set).filter(|_| !marks.is_empty()) {
+        // Any replica set will do that has a shard of each table.
+        let others = all
+            .iter()
+            .flat_map(|it| it.keyspace.shards)
+            .map(|it| it.set);
+        let mut sets = [set]
+            .into_iter()
+            .chain(BTreeSet::from_iter(others))
+            .filter(|_| !marks.is_empty());
+        if let Some(check) = sets.find_map(|it| dependents.check(it)) {
             dependents.keep_numbers(&keys, &mut marks)?;
             splices.extend(marks);
             statement.fetch(check);

@@ -9,6 +9,7 @@ use crate::generate::differences::with_zeroed_dates;
 use crate::nondeterminism::{Judgement, has_order};
 use crate::shrink::smaller;
 use crate::statement_result::{Difference, StatementResult, run_with};
+use crate::warnings::{self, Warnings};
 
 /// The maximum number of attempts to shrink a statement that gave a wrong result.
 const TRIES: usize = 150;
@@ -81,6 +82,22 @@ impl SeedComparison {
             .await?;
         let (whole, parts) = self.both(&format!("SELECT * FROM {table}")).await?;
         Ok(again.is_like(found) && whole.is_like(&parts))
+    }
+
+    /// Repeats a write that has changed nothing without those transformations, and compares the warnings again.
+    pub(super) async fn warns_alike_untransformed(
+        &mut self,
+        sql: &str,
+        found: &Warnings,
+    ) -> Result<bool> {
+        self.whole.query_drop(UNTRANSFORMED).await?;
+        let again = run_with(&mut self.whole, sql.as_bytes(), &[]).await?;
+        let expected = warnings::read(&mut self.whole).await?;
+        self.whole
+            .query_drop("SET optimizer_switch = DEFAULT")
+            .await?;
+        Ok(matches!(again, StatementResult::Changed(0))
+            && warnings::differences(sql, &expected, found).is_empty())
     }
 
     /// Tries to find a shorter statement that also gives a wrong result, with the same error codes.

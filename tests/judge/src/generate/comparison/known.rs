@@ -40,7 +40,7 @@ impl SeedComparison {
         let sent = self.side.sent();
         let is_same = expected.difference(&found).is_none();
         if is_same && expected.code().is_none() {
-            self.compare_warnings(sql, report).await?;
+            self.compare_warnings((sql, &expected), report).await?;
         }
         let is_right = match remark {
             "refused" => refusal(sql, &expected, &found).is_some(),

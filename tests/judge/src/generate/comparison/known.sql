@@ -86,3 +86,8 @@ SELECT id, total, label FROM member ORDER BY 1
 -- The lookup table has an entry for the implicit value of the missing column.
 INSERT INTO member (id) VALUES (7) -- 1364
 INSERT INTO member (id, label) VALUES (7, DEFAULT) -- 1364
+
+-- A union of shards has no keys and no locking clause of its own.
+SELECT c.title FROM office.rate c JOIN orders o ON o.customer_id = c.id GROUP BY c.id
+SELECT a.id FROM customer a FOR UPDATE OF b -- 3568
+SELECT a.id FROM customer a FOR UPDATE OF A -- 3568
