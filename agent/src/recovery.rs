@@ -5,6 +5,7 @@
 
 mod branches;
 mod decisions;
+mod key_history;
 mod peers;
 mod tables;
 
@@ -44,7 +45,13 @@ pub struct Recovery {
 impl Recovery {
     pub async fn run(self, cancel: CancellationToken) {
         let recovery = Arc::new(self);
-        let work = async { tokio::join!(recovery.watch_branches(), recovery.clean_decisions()) };
+        let work = async {
+            tokio::join!(
+                recovery.watch_branches(),
+                recovery.clean_decisions(),
+                key_history::keep(&recovery)
+            )
+        };
         cancel.run_until_cancelled(work).await;
     }
 

@@ -23,6 +23,7 @@ pub mod follow;
 pub mod gtid;
 pub mod ids;
 pub mod inspection;
+pub mod key_history;
 pub mod keyrange;
 pub mod layouts;
 pub mod log_tail;

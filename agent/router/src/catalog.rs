@@ -5,6 +5,7 @@ mod detached;
 mod for_planner;
 mod kept;
 mod keyspaces;
+mod local_times;
 mod names;
 mod plans;
 pub mod rules;
@@ -67,6 +68,7 @@ pub struct CatalogCache {
     /// The queries whose short pages were incomplete lately, each with how many more runs read whole pages.
     whole_pages: RefCell<HashMap<Box<[u8]>, u8>>,
     pub rules: rules::Cache,
+    pub local_times: local_times::LocalTimes,
     pub(super) sequences: Rc<Counters>,
     /// The resolved keyspace of each sequence that a vschema names without one.
     pub(super) sequence_homes: RefCell<BTreeMap<Vec<u8>, String>>,

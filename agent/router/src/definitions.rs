@@ -9,6 +9,8 @@ mod entries;
 mod facts;
 mod for_streams;
 mod holders;
+mod local_times;
+mod parents;
 mod programs;
 mod proofs;
 mod renames;
@@ -35,9 +37,8 @@ use vt_vschema::{CompiledKeyspace, CompiledTable, Keyspace, OWN_LOOKUP_SUFFIX};
 pub use self::cascades::{QualifiedName, changed_tables, may_delete_from_several};
 use self::entries::Draft;
 pub use self::facts::Inspector;
-pub use self::for_streams::{
-    CascadingColumn, SpanningKeys, TableKeys, cascading_columns, spanning_keys,
-};
+pub use self::for_streams::{KeysInForce, Reached, cascading_keys, spanning_keys};
+pub use self::local_times::table_with_local_times;
 pub use self::renames::VschemaSteps;
 use super::Shared;
 use super::backend::own_account::OwnAccount;

@@ -22,6 +22,7 @@ mod programs;
 pub mod recording;
 mod reply;
 pub mod status;
+pub mod time_zone;
 mod user;
 pub mod vitess;
 mod vschema;

@@ -12,6 +12,7 @@ pub mod insert_id;
 pub mod kill;
 pub mod limit;
 pub mod local_server;
+mod own;
 pub mod place;
 pub mod prepared;
 pub mod settings;
@@ -84,7 +85,7 @@ pub struct Pool {
     kills: Rc<Limit>,
     /// The KILL connections that are on their way to the next waiter.
     spare_kills: RefCell<Vec<(Endpoint, Box<Connection>)>>,
-    closed: tokio::sync::Mutex<Option<fence::Closed>>,
+    closed: tokio::sync::Mutex<Option<own::Closed>>,
     /// `None` in the small pool for the router's own statements, which are never held back.
     overload: Option<Arc<Overload>>,
     /// Whether a server's connections are nearly used up, or slow statements are held back.

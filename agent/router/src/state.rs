@@ -19,6 +19,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use vt_proto::atomic_commit::Xid;
+use vt_proto::epoch::Revision;
 use vt_proto::ids::ReplicaSetName;
 use vt_proto::routing::RoutingSnapshot;
 use vt_proto::topology::Endpoint;
@@ -151,6 +152,8 @@ pub struct State {
     pub prepared_keyspaces: BTreeSet<String>,
     /// The session's database may have changed since it prepared one of `statements`.
     pub has_moved: bool,
+    /// The time zone in which the session may write to this database, as long as the routing has this revision.
+    pub checked_zone: Option<(Vec<u8>, String, Revision)>,
     pub next_statement_id: u32,
     pub lease: Option<Lease>,
     pub place: Option<Rc<ServerPlace>>,
@@ -202,6 +205,7 @@ impl State {
             named_digests: BTreeMap::new(),
             prepared_keyspaces: BTreeSet::new(),
             has_moved: false,
+            checked_zone: None,
             next_statement_id: 1,
             lease: None,
             place: None,

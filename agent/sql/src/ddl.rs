@@ -31,3 +31,4 @@ pub use statement::{
 };
 pub use unreplicated::{settings_of_expressions, settings_of_program};
 pub use words::{Name, ObjectName, Words};
+pub use zoned::ONE_TIME_ZONE;

@@ -9,6 +9,7 @@
 use std::fmt;
 
 use vt_proto::atomic_commit::{DECISIONS, GATE, SCHEMA};
+use vt_proto::key_history::KEY_HISTORY;
 use vt_proto::layouts::LAYOUTS;
 use vt_proto::row_moves::ROW_MOVES;
 use vt_proto::user::{STREAM_USER, stream_password};
@@ -165,11 +166,12 @@ pub(crate) fn app_account(password: &str) -> Option<Vec<String>> {
 }
 
 /// The internal tables that the routers' own account uses, with its privileges on each.
-pub(crate) const APP_TABLES: [(&str, &str); 5] = [
+pub(crate) const APP_TABLES: [(&str, &str); 6] = [
     (DECISIONS, "SELECT, INSERT, UPDATE"),
     (GATE, "SELECT, INSERT, UPDATE"),
     (ROW_MOVES, "SELECT, INSERT, UPDATE"),
     (LAYOUTS, "SELECT"),
+    (KEY_HISTORY, "SELECT"),
     ("events", "SELECT"),
 ];
 

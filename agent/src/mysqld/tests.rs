@@ -366,7 +366,12 @@ async fn a_template_data_directory_on_which_mysqld_cannot_start_is_recreated() {
     let host = tempfile::tempdir().unwrap();
     let mut tablet = TestTablet::new("zone1-100").await;
     tablet.template = Some(host.path().to_owned());
-    let name = format!("{}-00000000", tablet.binaries.version).replace('.', "_");
+    let name = format!(
+        "{}-{}-00000000",
+        tablet.binaries.version,
+        env!("CARGO_PKG_VERSION")
+    )
+    .replace('.', "_");
     let template = host.path().join(name);
     fs::create_dir(&template).unwrap();
     fs::write(template.join("ibdata1"), "half a page").unwrap();

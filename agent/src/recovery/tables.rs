@@ -1,8 +1,9 @@
-//! The tables of atomic commits, of moved rows and of the fence for routers. They are replicated like the data.
+//! The tables of atomic commits, of moved rows, of former keys and of the fence for routers. They are replicated like the data.
 
 use std::time::Duration;
 
 use vt_proto::atomic_commit::{DECISIONS, GATE, SCHEMA};
+use vt_proto::key_history;
 use vt_proto::layouts::{self, LAYOUTS};
 use vt_proto::row_moves::MoveCounter;
 
@@ -46,6 +47,7 @@ async fn create(conn: &mut AdminConn) -> Result<(), AdminError> {
         ),
         format!("INSERT IGNORE INTO {SCHEMA}.{GATE} VALUES (1)"),
         MoveCounter::create_table(),
+        key_history::create_table(),
         layouts::create_table(),
     ] {
         conn.execute_within(&statement, CREATE_LIMIT).await?;

@@ -127,3 +127,37 @@ def a_consumer_does_not_silently_miss_a_cascade(stage: Stage) -> None:
         contains(it.read(), "+without_cascades")
         it.user += "+without_cascades"
         equal((it.read(), it.text.count("### DELETE")), ("", 3), "the error and the deleted rows of a client that needs no cascades")
+
+
+@scenario(346)
+def a_stream_that_lags_behind_ddl_knows_the_keys_of_its_time(stage: Stage) -> None:
+    cluster, name = stage.cluster, stage.keyspace("--sharded", "--shards=2", "--replica-set", MAIN, "--replica-set", SECOND)
+    vschema = vschema_of(team=("id", "hash"), note=("team", "hash"), member=("team", "hash"))
+    cluster.vtctl("vschema", "apply", "--keyspace", name, "-", stdin=json.dumps(vschema))
+    session = stage.application(name)
+    session.run(
+        "CREATE TABLE team (id INT PRIMARY KEY)",
+        "CREATE TABLE note (id INT PRIMARY KEY, team INT NOT NULL, CONSTRAINT owner FOREIGN KEY (team) REFERENCES team (id) ON DELETE CASCADE)",
+        "CREATE TABLE member (id INT PRIMARY KEY, team INT NOT NULL, mail VARCHAR(20) UNIQUE)",
+        "INSERT INTO team VALUES (1), (2), (3)",
+        "INSERT INTO member VALUES (1, 4, 'a')",
+    )
+    keys = f"SELECT COUNT(*) FROM vitrail.key_history WHERE keyspace = '{name}' AND gone_us IS NULL"
+    primaries = [stage.admin(cluster.primary(it)) for it in (MAIN, SECOND)]
+    until("the keys are noted", lambda: [it.value(keys) for it in primaries] == [2, 2])
+
+    def consumer() -> Consumer:
+        made = Consumer(stage, f"{name}@keyspace", "*")
+        made.position.append(primaries[1].value("SELECT @@GLOBAL.gtid_executed"))
+        return made
+
+    early = consumer()
+    # The first replica set commits first, so the value is taken before it is freed.
+    session.run("BEGIN", "INSERT INTO team VALUES (5)", "UPDATE member SET mail = 'b' WHERE team = 4", "INSERT INTO member VALUES (2, 1, 'a')", "COMMIT")
+    session.run("DELETE FROM team WHERE id = 1")
+    live = consumer()
+    session.run("ALTER TABLE note DROP FOREIGN KEY owner", "ALTER TABLE member DROP KEY mail", "DELETE FROM team WHERE id = 2")
+    equal(live.read(), "", "the error of a stream that has passed the DDL")
+    until("the keys are gone", lambda: [it.value(keys) for it in primaries] == [0, 0])
+    contains(early.read(), "+without_cascades")
+    equal(early.text.count(f"### DELETE FROM `{name}`.`member`"), 2, "the rows that were sent again")

@@ -174,9 +174,48 @@ def stored_programs_and_tables_are_checked_against_each_other(stage: Stage) -> N
             session.run("DROP TABLE IF EXISTS c, t", "DROP PROCEDURE IF EXISTS p", *statements[:-1])
             with fails(refusal) if refusal else nullcontext():
                 session.run(statements[-1])
+    other = stage.keyspace()
+    foreign = sets.replace("INTO t", f"INTO {name}.t")
+    for steps in (((name, table(" AS (id / 3) STORED")), (other, foreign)), ((other, foreign), (name, table(" AS (id / 3) STORED")))):
+        stage.application(name).run("DROP TABLE IF EXISTS c, t", "DROP PROCEDURE IF EXISTS p")
+        stage.application(steps[0][0]).run(steps[0][1])
+        with cases.case(str(steps)), fails("is not replicated"):
+            stage.application(steps[1][0]).run(steps[1][1])
     stage.cluster.vtctl("user", "create", name, "--grant=admin:*", stdin=stage.cluster.password + "\n")
     until("the primary has the user", lambda: stage.admin().value(f"SELECT COUNT(*) FROM mysql.user WHERE user LIKE '%{name}'"))
     login = {"host": HOST, "port": min(stage.cluster.routers.values()), "user": name, "password": stage.cluster.password, "database": name}
     with Session(**login, client_flag=CLIENT.MULTI_STATEMENTS, local_infile=True) as administrator, cases.case("an upload"), fails("send it separately"):
         administrator.run("SET @s = 'DO 1'", "LOAD DATA LOCAL INFILE '/dev/null' INTO TABLE t; PREPARE s FROM @s")
     cases.finish()
+
+
+@scenario(345)
+def a_table_that_came_with_local_times_admits_only_writers_in_the_zone_of_the_server(stage: Stage) -> None:
+    """A migration or an earlier release can bring such a table."""
+    name, other, admin = stage.keyspace(), stage.keyspace(), stage.admin()
+    admin.run(f"CREATE TABLE {name}.sale (id INT PRIMARY KEY, at TIMESTAMP, day DATE AS (DATE(at)) STORED)")
+    stage.callback(admin.run, f"DROP TABLE {name}.sale")
+    stage.application(other).run("CREATE TABLE log (id INT AUTO_INCREMENT PRIMARY KEY, at DATETIME)")
+    insert, offset = "INSERT INTO log (at) VALUES (NOW())", admin.value("SELECT TIME_FORMAT(TIMEDIFF(NOW(), UTC_TIMESTAMP()), '%H:%i')")
+    own, foreign = f"SET time_zone = '{offset if offset[0] == '-' else '+' + offset}'", "SET time_zone = '+09:17'"
+    for statements in ((foreign, insert), (f"{foreign}; {insert}",), (own, insert, insert, foreign, insert), (foreign, f"PREPARE s FROM '{insert}'", "EXECUTE s")):
+        with connect(stage, other, client_flag=CLIENT.MULTI_STATEMENTS) as session, fails(f"table {name}.sale"):
+            session.run(*statements)
+    session = stage.application(other)
+    session.run(foreign, "BEGIN")
+    equal(session.value("SELECT COUNT(*) FROM log"), 2, "the rows that were written in the server's zone")
+    session.run("COMMIT")
+    stage.application(name).run("ALTER TABLE sale MODIFY day DATE AS (DATE(CAST(at AT TIME ZONE '+00:00' AS DATETIME))) STORED")
+    until("the router has seen the change", lambda: "sale" not in str(outcome_of(partial(session.run, insert))))
+
+
+@scenario(345)
+def every_server_opens_the_parent_of_a_new_table(stage: Stage) -> None:
+    name = stage.keyspace()
+    session, servers = stage.application(name), [stage.admin(alias) for alias, _ in stage.cluster.servers()]
+    session.run("CREATE TABLE parent (id INT PRIMARY KEY)")
+    until("all have the table", lambda: all(it.rows(f"SHOW TABLES FROM {name}") for it in servers))
+    opened = "SELECT SUM(count_star) FROM performance_schema.events_statements_summary_global_by_event_name WHERE event_name = 'statement/sql/show_create_table'"
+    before = [it.value(opened) for it in servers]
+    session.run("CREATE TABLE child (id INT PRIMARY KEY, FOREIGN KEY (id) REFERENCES parent (id) ON DELETE CASCADE)")
+    equal([it.value(opened) > count for it, count in zip(servers, before, strict=True)], [True] * len(servers), "which servers have opened the parent")

@@ -228,8 +228,15 @@ impl Inspector<'_> {
                 (keyspace.name, "utf8mb4"),
                 (&options, Modes::default()),
             );
-            let own = tables.into_iter().filter(|it| it.0 == keyspace.name);
-            let own = Vec::from_iter(own.map(|it| (keyspace.shards[0].schema.clone(), it.1)));
+            // A program names the tables of other keyspaces by their schemas.
+            let schema = |name: String| {
+                if name == keyspace.name {
+                    keyspace.shards[0].schema.clone()
+                } else {
+                    name
+                }
+            };
+            let own = Vec::from_iter(tables.into_iter().map(|it| (schema(it.0), it.1)));
             if own.len() > 1 {
                 self.check_deletion_with(&own, new).await?;
             }

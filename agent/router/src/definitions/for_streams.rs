@@ -1,116 +1,182 @@
 //! Reads the keys that a stream must know, and that the binary log does not name.
 
-use std::collections::BTreeMap;
+use std::collections::BTreeSet;
+use std::time::{SystemTime, UNIX_EPOCH};
 
+use vt_planner::sharding::{NEUTRAL_SCHEMA, Part};
+use vt_proto::atomic_commit::SCHEMA;
+use vt_proto::key_history::{KEY_HISTORY, Key};
 use vt_proto::workflow::HIDDEN_PREFIX;
 use vt_sql::IgnoreCase;
 
 use super::Inspector;
 use super::facts::{literal, text};
 use crate::backend::Failure;
+use crate::backend::own_account::{WITHOUT_INTERNAL_TABLE, number};
 
-/// A column's name and collation, which is empty if it holds no text.
-type KeyColumn = (String, String);
+/// The agent has usually noted a dropped key within this time.
+const NOTED_US: u64 = 5_000_000;
 
-#[derive(Debug, Default)]
-pub struct TableKeys {
-    /// The unique keys whose values can pass from one shard to another, by their names.
-    pub spanning: BTreeMap<String, Vec<KeyColumn>>,
-    /// A cascade can change its rows, which is not logged.
-    pub is_child: bool,
+/// How far a stream has come, in times of commits.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct Reached {
+    pub time_us: u64,
+    /// The last DDL that it has passed.
+    pub ddl_us: u64,
 }
 
-/// By the names of the tables.
-pub type SpanningKeys = BTreeMap<Vec<u8>, TableKeys>;
-
-/// One column of a foreign key by which InnoDB changes children.
+/// The keys that tables have, with those that they still had at the time that a stream has reached.
 #[derive(Debug, Clone, Default)]
-pub struct CascadingColumn {
-    pub parent: String,
-    pub column: String,
-    pub child_schema: String,
-    pub child: String,
-    pub on_delete: bool,
-    pub on_update: bool,
+pub struct KeysInForce {
+    pub all: Vec<Key>,
+    /// When the first of the former keys is surely gone.
+    pub until_us: Option<u64>,
 }
 
-pub async fn spanning_keys(inspector: &Inspector<'_>) -> Result<SpanningKeys, Failure> {
-    let (shard, mut all) = (inspector.any_shard(), SpanningKeys::new());
-    let schema = literal(shard.schema.as_bytes());
-    let sql = format!(
-        "SELECT s.table_name, s.index_name, s.column_name, c.collation_name FROM information_schema.statistics AS s \
-             LEFT JOIN information_schema.columns AS c ON c.table_schema = {schema} AND c.table_name = s.table_name \
-             AND c.column_name = s.column_name WHERE s.table_schema = {schema} AND s.non_unique = 0 ORDER BY s.seq_in_index"
-    );
+impl KeysInForce {
+    pub fn has_expired(&self, time_us: u64) -> bool {
+        self.until_us.is_some_and(|it| it < time_us)
+    }
+
+    /// Adds a key of the history, which was dropped between these two times, unless the stream is past that.
+    fn add_former(&mut self, key: Key, [seen_us, gone_us]: [u64; 2], reached: Reached) {
+        let is_past = gone_us < reached.time_us || reached.ddl_us > seen_us;
+        if !is_past && !self.all.contains(&key) {
+            self.all.push(key);
+            self.until_us = Some(self.until_us.map_or(gone_us, |it| it.min(gone_us)));
+        }
+    }
+
+    /// The tables from which a cascade can reach this one only by way of another.
+    pub fn far_ancestors(&self, table: &str) -> BTreeSet<&str> {
+        let parents = |child: &str| {
+            Vec::from_iter(
+                self.all
+                    .iter()
+                    .filter(|it| it.cascades() && it.table == child)
+                    .map(|it| it.parent.as_str()),
+            )
+        };
+        let (mut open, mut found) = (parents(table), BTreeSet::new());
+        while let Some(next) = open.pop() {
+            open.extend(parents(next).into_iter().filter(|it| found.insert(*it)));
+        }
+        found
+    }
+}
+
+/// `schema_column` of `key_column_usage` must name a shard of the keyspace.
+async fn keys_in_force(
+    inspector: &Inspector<'_>,
+    schema_column: &str,
+    reached: Reached,
+) -> Result<KeysInForce, Failure> {
+    let (shard, name) = (inspector.any_shard(), inspector.keyspace().name);
+    let sql = Key::query(&format!(
+        "k.{schema_column} = {}",
+        literal(shard.schema.as_bytes())
+    ));
     let rows = inspector.catalog_at(shard, sql).await?.into_iter();
-    for row in rows.flat_map(<[_; 4]>::try_from) {
-        let [table, key, name, collation] = row.map(text);
-        let keys = all.entry(table.into_bytes()).or_default();
-        keys.spanning
-            .entry(key)
-            .or_default()
-            .push((name, collation));
-    }
-    let sql = format!(
-        "SELECT table_name FROM information_schema.referential_constraints WHERE constraint_schema = {schema} \
-             AND (delete_rule IN ('CASCADE', 'SET NULL') OR update_rule IN ('CASCADE', 'SET NULL'))"
-    );
-    for child in inspector
-        .catalog_at(shard, sql)
-        .await?
-        .into_iter()
-        .flatten()
-        .flatten()
-    {
-        all.entry(child).or_default().is_child = true;
-    }
-    let vschema = match inspector.keyspace().vschema {
-        Some(vschema) => inspector.with_name_case(vschema).await?,
-        None => return Ok(SpanningKeys::new()),
+    let mut keys = KeysInForce {
+        all: Key::of_rows(rows.map(|row| Vec::from_iter(row.into_iter().map(text)))),
+        until_us: None,
     };
-    for (table, keys) in &mut all {
-        let entry = vschema.table(table).filter(|it| it.is_spread());
-        keys.spanning.retain(|key, columns| {
-            let has = |name: &String| columns.iter().any(|it| it.0.eq_ignore_case(name));
-            entry.is_some_and(|it| !it.waives(key) && !it.sharding_columns().iter().all(has))
-        });
+    // A replica set that the shards have left knows the keys of its own time.
+    let (worker, mut sets) = (inspector.account.worker, BTreeSet::from([shard.set]));
+    let snapshot = worker.topology.load();
+    let handovers = snapshot
+        .keyspace(name)
+        .into_iter()
+        .flat_map(|it| &it.handovers);
+    let former = handovers.filter(|it| {
+        it.time_ms.saturating_mul(1_000) > reached.time_us
+            && snapshot.replica_set(&it.from).is_some()
+    });
+    sets.extend(former.map(|it| worker.catalog.number(&it.from)));
+    let sql = format!(
+        "SELECT definition, seen_us, gone_us FROM {SCHEMA}.{KEY_HISTORY} WHERE keyspace = {}",
+        literal(name.to_lowercase().as_bytes())
+    );
+    let now_us = SystemTime::now()
+        .duration_since(UNIX_EPOCH)
+        .unwrap_or_default()
+        .as_micros() as u64;
+    for set in sets {
+        let rows = match inspector
+            .account
+            .catalog_rows(&Part::new(set, NEUTRAL_SCHEMA.to_owned(), &*sql))
+            .await
+        {
+            Err(Failure::Answer(error)) if WITHOUT_INTERNAL_TABLE.contains(&error.code()) => {
+                continue;
+            }
+            rows => rows?,
+        };
+        for row in rows {
+            let times = [
+                number(row.get(1)).unwrap_or(now_us - NOTED_US),
+                number(row.get(2)).unwrap_or(now_us),
+            ];
+            if let Some(key) = Key::parse(&text(row.into_iter().next().flatten())) {
+                keys.add_former(key, times, reached);
+            }
+        }
     }
-    Ok(all)
+    Ok(keys)
+}
+
+/// The unique keys whose values can pass from one shard to another, and the cascades between the keyspace's tables.
+pub async fn spanning_keys(
+    inspector: &Inspector<'_>,
+    reached: Reached,
+) -> Result<KeysInForce, Failure> {
+    let Some(vschema) = inspector.keyspace().vschema else {
+        return Ok(KeysInForce::default());
+    };
+    let vschema = inspector.with_name_case(vschema).await?;
+    let mut keys = keys_in_force(inspector, "table_schema", reached).await?;
+    keys.all.retain(|key| {
+        let has = |name: &String| key.columns.iter().any(|it| it.name.eq_ignore_case(name));
+        // A table that the vschema lacks may have been renamed since.
+        let spans = vschema.table(key.table.as_bytes()).is_none_or(|it| {
+            it.is_spread() && !it.waives(&key.name) && !it.sharding_columns().iter().all(has)
+        });
+        key.cascades() || key.is_unique() && spans
+    });
+    Ok(keys)
 }
 
 /// The cascades that begin at the keyspace's tables. `None` while a workflow's switch has renamed a parent.
-pub async fn cascading_columns(
+pub async fn cascading_keys(
     inspector: &Inspector<'_>,
-) -> Result<Option<Vec<CascadingColumn>>, Failure> {
-    let shard = inspector.any_shard();
-    let sql = format!(
-        "SELECT k.referenced_table_name, k.referenced_column_name, k.table_schema, k.table_name, r.delete_rule, r.update_rule \
-             FROM information_schema.key_column_usage AS k JOIN information_schema.referential_constraints AS r \
-             ON r.constraint_schema = k.constraint_schema AND r.constraint_name = k.constraint_name \
-             WHERE k.referenced_table_schema = {}",
-        literal(shard.schema.as_bytes())
-    );
-    let (rows, mut all) = (
-        inspector.catalog_at(shard, sql).await?.into_iter(),
-        Vec::new(),
-    );
-    for row in rows.flat_map(<[_; 6]>::try_from) {
-        let [parent, column, child_schema, child, rules @ ..] = row.map(text);
-        let [on_delete, on_update] = rules.map(|it| it == "CASCADE" || it == "SET NULL");
-        if !(on_delete || on_update) || child.starts_with(HIDDEN_PREFIX) {
-            continue;
+    reached: Reached,
+) -> Result<Option<KeysInForce>, Failure> {
+    let mut keys = keys_in_force(inspector, "referenced_table_schema", reached).await?;
+    keys.all
+        .retain(|it| it.cascades() && !it.table.starts_with(HIDDEN_PREFIX));
+    let is_switching = keys
+        .all
+        .iter()
+        .any(|it| it.parent.starts_with(HIDDEN_PREFIX));
+    Ok((!is_switching).then_some(keys))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_dropped_key_holds_until_the_stream_passes_its_ddl_or_its_time() {
+        for (time_us, ddl_us, holds) in
+            [(5, 0, true), (15, 5, true), (15, 12, false), (21, 0, false)]
+        {
+            let mut keys = KeysInForce::default();
+            keys.add_former(Key::default(), [10, 20], Reached { time_us, ddl_us });
+            assert_eq!(
+                (keys.all.len(), keys.has_expired(21)),
+                (usize::from(holds), holds),
+                "{time_us} {ddl_us}"
+            );
         }
-        if parent.starts_with(HIDDEN_PREFIX) {
-            return Ok(None);
-        }
-        all.push(CascadingColumn {
-            parent,
-            column,
-            child_schema,
-            child,
-            on_delete,
-            on_update,
-        });
     }
-    Ok(Some(all))
 }

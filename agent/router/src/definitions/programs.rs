@@ -1,12 +1,17 @@
 //! Reads the triggers, routines, events and views of a keyspace, and refuses changes after which one would give wrong results.
 
+use std::collections::BTreeSet;
+
 use vt_planner::ddl::{Changes, Program, Programs};
 use vt_planner::sharding::{Keys, Shard};
+use vt_proto::key_history::keyspace_of;
 use vt_sql::ddl::{DdlStatement, Divergence, settings_of_expressions, settings_of_program};
 use vt_sql::{LexOptions, cursor::Cursor};
 use vt_vschema::CompiledKeyspace;
 use vt_wire::error_code::{NOT_SUPPORTED_YET, sql_state};
 
+use super::facts::text;
+use super::parents::open_parents;
 use super::{Inspector, refusal};
 use crate::backend::Failure;
 use crate::error::RouterError;
@@ -15,6 +20,18 @@ use crate::error::RouterError;
 fn refuse_new(before: &[String], after: Vec<String>) -> Result<(), Failure> {
     let new = after.into_iter().find(|it| !before.contains(it));
     new.map_or(Ok(()), |it| Err(refusal(it)))
+}
+
+/// The names that stand before a dot, which may be those of keyspaces.
+fn qualifiers(program: &Program) -> BTreeSet<String> {
+    let (body, options) = (&program.body, LexOptions::default());
+    let items = Vec::from_iter(Cursor::new(body, 0, &options));
+    let before = items
+        .array_windows()
+        .filter(|[name, dot]| name.kind.is_name() && dot.symbol == b'.');
+    before
+        .map(|[name, _]| String::from_utf8_lossy(&name.span.name_of(body)).into_owned())
+        .collect()
 }
 
 fn unreplicated(program: &Program, setting: &str) -> Failure {
@@ -75,8 +92,10 @@ impl Inspector<'_> {
             Some(program) => self.check_new_program(&program).await,
             None => {
                 self.check_new_expressions(&statement).await?;
-                self.check_new_cascades(&statement, &Changes::read(sql, lex))
-                    .await
+                let changes = Changes::read(sql, lex);
+                self.check_new_cascades(&statement, &changes).await?;
+                open_parents(self, &changes).await;
+                Ok(())
             }
         }
     }
@@ -87,7 +106,34 @@ impl Inspector<'_> {
         if needed.is_empty() {
             return Ok(());
         }
-        for program in self.programs().await?.all {
+        // A program of any keyspace on the server can write to the table.
+        let sql = format!(
+            "SELECT DISTINCT home FROM (SELECT routine_schema, routine_definition FROM information_schema.routines \
+             UNION ALL SELECT trigger_schema, action_statement FROM information_schema.triggers \
+             UNION ALL SELECT event_schema, event_definition FROM information_schema.events) AS programs (home, body) \
+             WHERE REGEXP_LIKE(body, '{}', 'i')",
+            needed.join("|")
+        );
+        let (own, mut programs) = (self.keyspace().name, Vec::new());
+        for schema in self
+            .catalog_at(&self.first, sql)
+            .await?
+            .into_iter()
+            .flatten()
+            .map(text)
+        {
+            if let Ok(home) = Inspector::new(self.account, keyspace_of(&schema)) {
+                let is_own = home.keyspace().name == own;
+                programs.extend(
+                    home.programs_at(&home.first, false)
+                        .await?
+                        .all
+                        .into_iter()
+                        .filter(|it| is_own || qualifiers(it).contains(own)),
+                );
+            }
+        }
+        for program in programs {
             let mut settings = settings_of_program(&program.body).into_iter();
             if let Some(name) = settings.find(|it| needed.contains(it)) {
                 return Err(unreplicated(&program, name));
@@ -100,7 +146,16 @@ impl Inspector<'_> {
     async fn check_settings_of(&self, program: &Program) -> Result<(), Failure> {
         for name in settings_of_program(&program.body) {
             let is_harmful = match Divergence::of_write(None, |it| it == name).first() {
-                Some(divergence) => self.would_diverge(divergence).await?,
+                Some(divergence) => {
+                    let mut is_harmful = self.would_diverge(divergence).await?;
+                    for other in qualifiers(program)
+                        .iter()
+                        .flat_map(|it| Inspector::new(self.account, it))
+                    {
+                        is_harmful |= other.would_diverge(divergence).await?;
+                    }
+                    is_harmful
+                }
                 // Stopwords are set only to build an index.
                 None => true,
             };

@@ -75,7 +75,9 @@ pub fn watches_alter(worker: &Worker, state: &State, sql: &[u8]) -> bool {
 pub fn watches_one_of(worker: &Worker, state: &State, sql: &[u8]) -> bool {
     statements_with_text(sql, &state.common.lex).any(|(it, text)| {
         match (&it.kind, source(&it, sql, &state.common.lex)) {
-            (Kind::Set(all), _) => all.iter().any(|it| Divergence::is_unreplicated(&it.name)),
+            (Kind::Set(all), _) => all
+                .iter()
+                .any(|it| Divergence::is_unreplicated(&it.name) || *it.name == *b"time_zone"),
             (Kind::Delete | Kind::Update | Kind::Insert | Kind::Replace, _) => {
                 watches_write(state, text)
             }

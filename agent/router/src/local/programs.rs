@@ -10,7 +10,7 @@ use crate::execute::Executor;
 use crate::rights::has;
 use crate::state::State;
 
-/// A quick test that is true for all DDL which [`check`] may refuse.
+/// A quick test that is true for all DDL which [`check`] may refuse or prepare.
 pub(super) fn may_need_check(sql: &[u8]) -> bool {
     let is_of_setting = || {
         let lex = LexOptions::default();
@@ -18,6 +18,7 @@ pub(super) fn may_need_check(sql: &[u8]) -> bool {
             || !settings_of_expressions(&DdlStatement::parse(sql, &lex)).is_empty()
     };
     has(sql, b"delete")
+        || has(sql, b"references")
         || has(sql, b"trigger")
         || has(sql, b"drop") && has(sql, b"primary")
         || is_of_setting()

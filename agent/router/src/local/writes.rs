@@ -2,14 +2,15 @@
 //! write to a shard that the session has chosen by its name, of one with settings that replicas lack, and of a CALL in a
 //! transaction on several replica sets.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use vt_interpreter::check_for_shard;
 use vt_planner::ddl::Program;
 use vt_sql::ddl::Divergence;
-use vt_sql::{Kind, Traits, classify};
+use vt_sql::{Kind, Statement, Traits, classify};
 use vt_wire::error_code::{NOT_SUPPORTED_YET, sql_state};
 
+use super::time_zone;
 use crate::analysis::prepare::{Source, source};
 use crate::analysis::statements_with_text;
 use crate::backend::Failure;
@@ -27,6 +28,15 @@ fn tables_of(state: &State, database: &str, sql: &[u8]) -> Vec<QualifiedName> {
     }
     let dialect = (&state.common.lex, state.modes());
     changed_tables(sql, (database, &state.charset()), dialect)
+}
+
+/// Those that the statement names, and the session's.
+fn keyspaces_of(statement: &Statement, database: &str, sql: &[u8]) -> Vec<String> {
+    let named = statement
+        .schemas
+        .iter()
+        .map(|it| String::from_utf8_lossy(&it.name_of(sql)).into_owned());
+    Vec::from_iter(named.chain([database.to_owned()]))
 }
 
 fn is_set(state: &State, variable: &str) -> bool {
@@ -68,13 +78,16 @@ pub async fn check_writes(executor: &mut Executor<'_>, sql: &[u8]) -> Result<(),
     let state = &*executor.state;
     let are_off = !state.checks_foreign_keys();
     let (mut deletes, mut in_shard, mut written) = (Vec::new(), Vec::new(), Vec::new());
-    let mut calls = Vec::new();
+    let (mut calls, mut zoned) = (Vec::new(), BTreeSet::new());
     for (statement, text) in statements_with_text(sql, &state.common.lex) {
         let prepared = source(&statement, sql, &state.common.lex);
         let (database, text) = match (&statement.kind, &prepared) {
             (Kind::Execute { name }, _) => {
                 let key = name.name_of(sql).to_ascii_lowercase();
                 let Some(named) = state.named_statements.get(&key) else {
+                    // Only a server knows the statement.
+                    zoned.extend(state.prepared_keyspaces.iter().cloned());
+                    zoned.insert(state.database_name().to_owned());
                     continue;
                 };
                 (named.database.as_str(), &named.sql[..])
@@ -90,6 +103,12 @@ pub async fn check_writes(executor: &mut Executor<'_>, sql: &[u8]) -> Result<(),
         if checks_each_write(state) {
             written.extend(divergences(state, database, text));
         }
+        if time_zone::needs_check(state, true) {
+            let statement = classify(text, &state.common.lex);
+            if time_zone::may_log_zone(&statement) {
+                zoned.extend(keyspaces_of(&statement, database, text));
+            }
+        }
         if may_end_part(executor.transaction, text) {
             calls.push((database.to_owned(), text.to_vec()));
         }
@@ -97,6 +116,9 @@ pub async fn check_writes(executor: &mut Executor<'_>, sql: &[u8]) -> Result<(),
         if !are_off || [sql, text].iter().any(|it| has(it, b"foreign_key_checks")) {
             deletes.push(tables_of(state, database, text));
         }
+    }
+    for keyspace in zoned {
+        time_zone::check(executor, &keyspace).await?;
     }
     for (database, text) in calls {
         check_call(executor, database, &text).await?;
@@ -120,9 +142,7 @@ async fn check_call(executor: &Executor<'_>, database: String, sql: &[u8]) -> Re
         return Ok(());
     }
     let snapshot = executor.worker.topology.load();
-    let named = statement.schemas.iter();
-    let named = named.map(|it| String::from_utf8_lossy(&it.name_of(sql)).into_owned());
-    for name in Vec::from_iter(named.chain([database])) {
+    for name in keyspaces_of(&statement, &database, sql) {
         if snapshot.keyspace(&name).is_some_and(|it| !is_sharded(it)) {
             let programs = Inspector::new(executor.own_account(), &name)?
                 .programs()
@@ -156,13 +176,8 @@ fn divergences(state: &State, database: &str, sql: &[u8]) -> Vec<(String, Diverg
     {
         anywhere.push(Divergence::of_any_rebuild());
     }
-    let named = statement
-        .schemas
-        .iter()
-        .map(|it| String::from_utf8_lossy(&it.name_of(sql)).into_owned());
-    let keyspaces = named.chain([database.to_owned()]);
     let mut found = Vec::new();
-    for keyspace in keyspaces {
+    for keyspace in keyspaces_of(&statement, database, sql) {
         found.extend(anywhere.iter().map(|it| (keyspace.clone(), it.clone())));
     }
     if matches!(statement.kind, Kind::Insert | Kind::Replace | Kind::Update) {

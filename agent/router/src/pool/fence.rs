@@ -6,7 +6,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use tokio::time::{Instant, MissedTickBehavior, interval, timeout};
+use tokio::time::{MissedTickBehavior, interval, timeout};
 use vt_proto::epoch::Revision;
 use vt_proto::layouts::newer_than;
 use vt_proto::routing::{KeyspaceRoute, RoutingSnapshot};
@@ -14,24 +14,12 @@ use vt_proto::topology::Endpoint;
 use vt_wire::error_code::{BAD_DATABASE, NO_SUCH_TABLE, TABLE_ACCESS_DENIED};
 
 use super::Pool;
-use super::connect::{ConnectOptions, connect};
 use super::connection::{CONNECT_TIME_MAX, ConnectError, Connection};
-use super::limit::Limit;
 use crate::elsewhere::Elsewhere;
 use crate::topology::Topology;
 
 /// How often a router without a coordinator asks its replicas for switches. Nobody ends its connections to those.
 const POLL_PERIOD: Duration = Duration::from_secs(1);
-const CLOSED_SCHEMAS: &str = "SELECT schema_name FROM information_schema.schemata_extensions WHERE options LIKE '%READ ONLY=1%'";
-
-/// What a primary has last said of its read-only schemas.
-#[derive(Debug)]
-pub(super) struct Closed {
-    endpoint: Endpoint,
-    asked: Instant,
-    /// `None` if it has not answered.
-    answer: Option<(Vec<String>, Box<Connection>)>,
-}
 
 /// Takes note of the switches that the server knows of, and this router does not.
 pub(super) async fn read_layouts(
@@ -79,39 +67,6 @@ fn replicas(routing: &RoutingSnapshot) -> BTreeSet<&Endpoint> {
 type Post = (Revision, Box<Connection>);
 
 impl Pool {
-    /// The read-only schemas of a primary, at some time after this call. Calls that wait together share one query.
-    pub async fn closed_schemas(&self, endpoint: &Endpoint) -> Option<Vec<String>> {
-        let called = Instant::now();
-        let mut last = self.closed.lock().await;
-        let closed = match last.take().filter(|it| it.endpoint == *endpoint) {
-            Some(known) if known.asked > called => known,
-            known => {
-                let (asked, open) = (Instant::now(), known.and_then(|it| it.answer));
-                let asking = async {
-                    let mut connection = match open {
-                        Some((_, connection)) => connection,
-                        None => self.open_own(endpoint).await?,
-                    };
-                    let rows = connection.rows(CLOSED_SCHEMAS).await.ok()?;
-                    Some((rows.concat(), connection))
-                };
-                Closed {
-                    endpoint: endpoint.clone(),
-                    asked,
-                    answer: timeout(CONNECT_TIME_MAX, asking).await.ok().flatten(),
-                }
-            }
-        };
-        Some(last.insert(closed).answer.as_ref()?.0.clone())
-    }
-
-    /// Outside the pool's limit, because the transactions that a switch waits for may have all its connections.
-    async fn open_own(&self, endpoint: &Endpoint) -> Option<Box<Connection>> {
-        let slot = Limit::new(1, Default::default()).reserve()?;
-        let options = ConnectOptions::own(endpoint, None);
-        connect(options, &self.access, slot).await.ok()
-    }
-
     /// Keeps one connection to each server in use that is switching, and without a coordinator to each such replica.
     pub async fn keep_fence(self: Rc<Self>, leader: Option<Elsewhere>) {
         let topology = &self.access.topology;

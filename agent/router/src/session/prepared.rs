@@ -33,6 +33,7 @@ use crate::execute::has_limits;
 use crate::local::LocalReply;
 use crate::local::alter::OnlineAlter;
 use crate::local::engine::warn_of_engine;
+use crate::local::time_zone;
 use crate::local::writes::{check_writes, may_end_part, may_need_check};
 use crate::observe::metrics::QueryKind;
 use crate::overload::work::Sort;
@@ -221,7 +222,9 @@ impl Session {
         {
             return Ok(Some(reply));
         }
-        if request.may_write && may_need_check(&self.state, sql)
+        if request.may_write
+            && (may_need_check(&self.state, sql)
+                || time_zone::needs_check(&self.state, !request.schemas.is_empty()))
             || may_end_part(&self.transaction, sql)
         {
             Box::pin(check_writes(&mut self.executor(), sql)).await?;

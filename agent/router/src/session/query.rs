@@ -28,6 +28,7 @@ use crate::local::alter::watches_one_of;
 use crate::local::diagnostics::show_diagnostics;
 use crate::local::keyspace_defaults;
 use crate::local::named_statements::{NamedAction, NamedStatements};
+use crate::local::time_zone;
 use crate::local::vitess::answer_command;
 use crate::local::writes::{check_writes, checks_each_write, may_end_part, may_need_check};
 use crate::local::xa::XaStatement;
@@ -459,5 +460,6 @@ fn may_need_write_check(analysis: &Analysis, sql: &[u8], state: &State) -> bool 
     // A query with an upload is not split, even if one of its statements must be checked.
     analysis.uploads && analysis.first.rest.is_some()
         || !analysis.is_read_only && checks_each_write(state)
+        || analysis.may_write && time_zone::needs_check(state, !analysis.schemas.is_empty())
         || analysis.first.kind == Kind::Delete && may_need_check(state, sql)
 }

@@ -4,13 +4,14 @@
 
 use std::collections::BTreeMap;
 
+use vt_proto::key_history::{Key, keyspace_of};
 use vt_wire::binlog::EventHeader;
 use vt_wire::binlog::edit::checks_foreign_keys;
 use vt_wire::binlog::rows::keyed::{KeyedTable, PrimaryKey};
 use vt_wire::binlog::rows::{is_delete, is_insert};
 use vt_wire::binlog::stream::table_of;
 
-use crate::definitions::CascadingColumn;
+use crate::definitions::{KeysInForce, Reached};
 use crate::error::RouterError;
 
 /// The end of the user name of a client that does not need the rows of cascades.
@@ -31,22 +32,22 @@ pub struct Cascades {
     /// The table maps of the open transaction, by table id.
     maps: BTreeMap<Vec<u8>, Vec<u8>>,
     /// The cascades of each keyspace that has been asked since the last DDL.
-    pub known: BTreeMap<String, Vec<CascadingColumn>>,
+    pub known: BTreeMap<String, KeysInForce>,
+    pub reached: Reached,
     /// The last event, if it must be checked before its transaction ends.
     pub unchecked: Option<ParentChange>,
-}
-
-fn keyspace_of(schema: &str) -> &str {
-    schema.split('$').next().unwrap_or_default()
 }
 
 impl Cascades {
     pub fn forget_keys(&mut self) {
         self.known.clear();
+        self.reached.ddl_us = self.reached.time_us;
     }
 
-    pub fn end_transaction(&mut self) {
+    pub fn begin(&mut self, time_us: u64) {
         self.maps.clear();
+        self.reached.time_us = time_us;
+        self.known.retain(|_, it| !it.has_expired(time_us));
     }
 
     pub fn take_table(&mut self, map: &[u8]) {
@@ -67,7 +68,7 @@ impl Cascades {
             if self
                 .known
                 .get(keyspace)
-                .is_none_or(|all| all.iter().any(|it| it.parent == table))
+                .is_none_or(|keys| keys.all.iter().any(|it| it.parent == table))
             {
                 self.unchecked = Some(ParentChange {
                     keyspace: keyspace.to_owned(),
@@ -103,29 +104,30 @@ impl ParentChange {
     /// Fails if it may cascade to a table that the client gets. `is_sent` takes the names of a keyspace and a table.
     pub fn check(
         &self,
-        all: &[CascadingColumn],
+        all: &[Key],
         is_sent: impl Fn(&str, &str) -> bool,
     ) -> Result<(), RouterError> {
-        let fires = |it: &CascadingColumn| {
+        let fires = |key: &Key| {
+            let [on_delete, on_update] = key.changes_children();
             if is_delete(&self.rows) {
-                it.on_delete
+                on_delete
             } else {
-                it.on_update && self.changes(&it.column)
+                on_update && key.columns.iter().any(|it| self.changes(&it.of_parent))
             }
         };
         let (mut reached, mut rest): (Vec<_>, Vec<_>) = all
             .iter()
             .partition(|it| it.parent == self.table && fires(it));
         while let Some(key) = reached.pop() {
-            if is_sent(keyspace_of(&key.child_schema), &key.child) {
+            if is_sent(&key.keyspace, &key.table) {
                 return Err(RouterError::Stream(format!(
                     "a change of {}.{} may have cascaded to rows of {}, which MySQL does not log. If this client runs such cascades \
                      itself or does not need them, add {WITHOUT_CASCADES} to its login, as in 'USER|{0}{WITHOUT_CASCADES}', and \
                      connect again with the same position",
-                    self.keyspace, self.table, key.child
+                    self.keyspace, self.table, key.table
                 )));
             }
-            reached.extend(rest.extract_if(.., |it| it.parent == key.child));
+            reached.extend(rest.extract_if(.., |it| it.parent == key.table));
         }
         Ok(())
     }
@@ -138,13 +140,9 @@ mod tests {
 
     #[test]
     fn only_a_change_that_can_cascade_to_a_table_of_the_client_is_refused() {
-        let key = |parent: &str, child: &str, on_update: bool| CascadingColumn {
-            parent: parent.to_owned(),
-            column: "id".to_owned(),
-            child: child.to_owned(),
-            on_delete: !on_update,
-            on_update,
-            ..CascadingColumn::default()
+        let key = |parent: &str, child: &str, on_update: bool| {
+            let rules = if on_update { ",CASCADE" } else { "CASCADE," };
+            Key::parse(&format!("s,{child},k,s,{parent},{rules},p,,id").replace(',', "\0")).unwrap()
         };
         let keys = [
             key("p", "deleted", false),

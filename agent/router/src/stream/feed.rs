@@ -164,7 +164,7 @@ impl Feed {
         let is_of_workflow = self.is_of_workflow(&found);
         if let Some(cascades) = &mut self.cascades {
             match &found {
-                Event::Begin(_) => cascades.end_transaction(),
+                Event::Begin(begin) => cascades.begin(begin.time_us),
                 Event::Statement { text, .. } if !is_control(text) => cascades.forget_keys(),
                 _ if is_of_workflow => {}
                 Event::Table { .. } => cascades.take_table(&event),

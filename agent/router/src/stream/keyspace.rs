@@ -3,6 +3,7 @@
 //! The order depends only on the position, not on which server answers first. Debezium needs that: after a restart it
 //! reads its last transaction again, and skips as many events as it had read of it.
 
+mod cascaded;
 mod column_switch;
 mod direct_change;
 mod granted;
@@ -308,7 +309,8 @@ impl Streamer<'_> {
 
     async fn read_keys(&mut self, rewriter: &mut Rewriter, feed: &mut Feed) -> Result<(), Stop> {
         if let Some(recent) = rewriter.recent.as_mut().filter(|it| it.keys.is_none()) {
-            let read = async |it: &Inspector<'_>| spanning_keys(it).await.map(Some);
+            let reached = recent.reached();
+            let read = async |it: &Inspector<'_>| spanning_keys(it, reached).await.map(Some);
             recent.keys =
                 Some(Box::pin(self.inspect(&rewriter.keyspace, &mut feed.ready, read)).await?);
         }

@@ -22,7 +22,7 @@ use crate::backend::internal::error_of;
 use crate::backend::own_account::OwnAccount;
 use crate::backend::sink::write_within;
 use crate::backend::{Failure, Worker};
-use crate::definitions::{Inspector, cascading_columns};
+use crate::definitions::{Inspector, cascading_keys};
 use crate::error::RouterError;
 use crate::net::socket::Channel;
 use crate::state::{Database, State};
@@ -169,14 +169,15 @@ impl Streamer<'_> {
             return Ok(());
         };
         if !cascades.known.contains_key(&change.keyspace) {
-            let read = async |it: &Inspector<'_>| cascading_columns(it).await;
+            let reached = cascades.reached;
+            let read = async |it: &Inspector<'_>| cascading_keys(it, reached).await;
             let all = Box::pin(self.inspect(&change.keyspace, &mut feed.ready, read)).await?;
             cascades.known.insert(change.keyspace.clone(), all);
         }
-        Ok(change.check(&cascades.known[&change.keyspace], is_sent)?)
+        Ok(change.check(&cascades.known[&change.keyspace].all, is_sent)?)
     }
 
-    /// Reads something about the present tables of a keyspace, which may be gone. It tries again until `read` has an answer.
+    /// Reads something about the tables of a keyspace, which may be gone. It tries again until `read` has an answer.
     pub(super) async fn inspect<T: Default>(
         &mut self,
         keyspace: &str,

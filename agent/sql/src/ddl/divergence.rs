@@ -188,6 +188,11 @@ impl Divergence {
         }
     }
 
+    /// Whether the table of this CREATE TABLE stores a value that depends on the time zone.
+    pub fn stores_local_times(definition: &[u8]) -> bool {
+        Self::of_time_zone(&DdlStatement::parse(definition, &LexOptions::default())).is_some()
+    }
+
     fn of_time_zone(statement: &DdlStatement<'_>) -> Option<Self> {
         let table = match (statement.operation, statement.object) {
             (Operation::Create, ObjectKind::Index) => statement.on.as_ref(),

@@ -16,6 +16,7 @@ use crate::analysis::is_query;
 use crate::backend::Request;
 use crate::catalog::CachedPlan;
 use crate::execute::has_limits;
+use crate::local::time_zone;
 use crate::net::socket::lend_buffer;
 use crate::observe::metrics::QueryKind;
 use crate::overload::work::Sort;
@@ -71,7 +72,7 @@ impl ShortPath {
             named: &[],
             sql: &[],
         };
-        if sort == Sort::Begin && postponed::is_wanted(session)
+        if needs_more(session, sort, &request)
             || !rules_of(&session.state).is_empty()
                 && meets_a_rule(
                     session,
@@ -135,6 +136,13 @@ fn meets_a_rule(
         None => &session.client.channel.input()[text],
     };
     Starting { sql, ..statement }.meets_a_rule(&session.state)
+}
+
+/// Whether the full path has something to do before this statement.
+#[inline]
+fn needs_more(session: &Session, sort: Sort, request: &Request) -> bool {
+    sort == Sort::Begin && postponed::is_wanted(session)
+        || request.may_write && time_zone::needs_check(&session.state, !request.schemas.is_empty())
 }
 
 /// Whether nothing in the session or the cluster calls for the full path, whatever the statement is.

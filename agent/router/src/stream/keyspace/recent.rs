@@ -8,12 +8,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
+use vt_wire::binlog::edit::checks_foreign_keys;
 use vt_wire::binlog::rows::keyed::{Change, KeyedTable, PrimaryKey};
 use vt_wire::binlog::rows::{is_delete, is_insert};
 
+use super::cascaded::{Cascaded, Fate};
 use super::holds::{Hold, Holds, SKEW_US, WINDOW_US};
 use super::row_keys::{Name, Place, RowId, Table, Value};
-use crate::definitions::SpanningKeys;
+use crate::definitions::{KeysInForce, Reached};
 
 /// The memory limit for rows. Their holds outlast them, so that a needed but evicted row is detected.
 const VERSION_BYTES_MAX: usize = 64 << 20;
@@ -28,6 +30,7 @@ struct Version {
     id: RowId,
     time_us: u64,
     row: Vec<u8>,
+    marks: Box<[Value]>,
 }
 
 /// Why a change cannot be followed by the rows that it may cost a client.
@@ -39,6 +42,8 @@ pub enum RowLoss {
     KeyNotLogged,
     /// A MySQL replica may have skipped an UPDATE of a primary key, and so has the row under its old key too.
     KeyChanged,
+    /// A cascade may have changed or deleted the row that would have to be sent again.
+    Cascaded,
 }
 
 /// When a transaction ran.
@@ -52,7 +57,10 @@ pub struct Times {
 #[derive(Default)]
 pub struct RecentRows {
     /// `None` if they must be read again.
-    pub keys: Option<SpanningKeys>,
+    pub keys: Option<KeysInForce>,
+    /// The commit time of the last DDL.
+    ddl_us: u64,
+    cascaded: Cascaded,
     is_for_replica: bool,
     /// The table definitions, shared by the remembered rows.
     tables: BTreeMap<Place, Rc<Table>>,
@@ -116,7 +124,16 @@ impl RecentRows {
 
     /// DDL in a log that is read again is older than the keys, and leaves them alone.
     pub fn forget_keys(&mut self) {
-        self.keys.take_if(|_| self.learned.is_none());
+        if self.learned.is_none() {
+            (self.keys, self.ddl_us) = (None, self.times.commit_us);
+        }
+    }
+
+    pub fn reached(&self) -> Reached {
+        Reached {
+            time_us: self.times.commit_us,
+            ddl_us: self.ddl_us,
+        }
     }
 
     pub fn start_learning(&mut self) {
@@ -145,6 +162,8 @@ impl RecentRows {
         self.open.clear();
         self.open_without_key.clear();
         (self.times, self.is_in_doubt) = (times, false);
+        self.keys
+            .take_if(|it| self.learned.is_none() && it.has_expired(times.commit_us));
         self.late
             .take_if(|it| it.commit_us + 2 * SKEW_US < times.commit_us);
         let oldest_us = self
@@ -182,11 +201,7 @@ impl RecentRows {
             }
             Err(_) => return,
         };
-        let table = Table::new(
-            place.clone(),
-            layout,
-            self.keys.as_ref().and_then(|it| it.get(name)),
-        );
+        let table = Table::new(place.clone(), layout, self.keys.as_ref());
         if table.has_keys() {
             let known = self.tables.get(&place).filter(|it| ***it == table);
             let table = known.cloned().unwrap_or_else(|| Rc::new(table));
@@ -208,6 +223,9 @@ impl RecentRows {
         };
         let mut harmed = BTreeSet::new();
         for change in &changes {
+            if checks_foreign_keys(event) {
+                self.cascaded.take(&table, change, self.next);
+            }
             // One event can change a row twice, and so give it another key or delete it.
             let was_harmed = change
                 .old
@@ -259,7 +277,12 @@ impl RecentRows {
             self.remove(number);
         }
         if let Some((id, row)) = new_id.zip(row) {
-            self.insert(table, id, row);
+            self.insert(
+                table,
+                id,
+                row,
+                rows[1].map(|it| table.as_child(it)).unwrap_or_default(),
+            );
         }
         let mut harmed = Vec::new();
         for held in old.iter().filter(|it| !new.contains(it)) {
@@ -287,12 +310,6 @@ impl RecentRows {
             hold.is_some_and(may_be_skipped),
             hold.map_or(0, |it| it.time_us),
         );
-        // This row could take the value because an earlier holder was gone, unless both are of one atomic commit.
-        let is_gone = |it: &Hold| {
-            table.is_child
-                && it.time_us < taken_us
-                && (taken_us < self.times.commit_us || it.time_us < since_us)
-        };
         if self.learned.is_some() {
             return Ok(Vec::new());
         }
@@ -300,18 +317,36 @@ impl RecentRows {
             && (self.times.earliest_us < self.unknown_us
                 || self.holds.has_overflowed(&table.place, since_us));
         let mut harmed = Vec::new();
-        for (other, hold) in self
-            .holds
-            .elsewhere(held.0, table)
-            .filter(|it| !is_gone(it.1))
-        {
-            if self.is_for_replica && (is_own_skipped && !hold.is_released || may_be_skipped(hold))
-            {
+        for (other, hold) in self.holds.elsewhere(held.0, table) {
+            let fate = if table.is_child() && !hold.is_released {
+                self.fate(other)
+            } else {
+                Fate::Unchanged
+            };
+            // This row could take the value only because a cascade had freed it.
+            if fate != Fate::Unchanged && hold.time_us + SKEW_US < taken_us {
+                continue;
+            }
+            if fate == Fate::Unknown {
+                return Err(RowLoss::Cascaded);
+            }
+            let exists = !hold.is_released && fate == Fate::Unchanged;
+            if self.is_for_replica && (is_own_skipped && exists || may_be_skipped(hold)) {
                 return Err(RowLoss::KeyChanged);
             }
-            harmed.extend(own.into_iter().chain((!hold.is_released).then_some(other)));
+            harmed.extend(own.into_iter().chain(exists.then_some(other)));
         }
         Ok(harmed)
+    }
+
+    fn fate(&self, id: RowId) -> Fate {
+        let version = self
+            .numbers
+            .get(&id)
+            .and_then(|it| Some((self.versions.get(it)?, *it)));
+        version.map_or(Fate::Unknown, |(it, number)| {
+            self.cascaded.fate(&it.marks, number)
+        })
     }
 
     /// Fails if a change may free a key that another shard has just taken, and either was logged without its key. An
@@ -370,7 +405,7 @@ impl RecentRows {
         }
     }
 
-    fn insert(&mut self, table: &Rc<Table>, id: RowId, row: Vec<u8>) {
+    fn insert(&mut self, table: &Rc<Table>, id: RowId, row: Vec<u8>, marks: Box<[Value]>) {
         // A transaction is sent again after a change of source, so the row may be known already.
         if let Some(number) = self.numbers.get(&id) {
             self.remove(*number);
@@ -385,6 +420,7 @@ impl RecentRows {
                 id,
                 time_us,
                 row,
+                marks,
             },
         );
         self.next += 1;

@@ -33,6 +33,8 @@ const FORGOTTEN: &str = "frees keys that rows of another shard may have taken, a
     a new copy of the data, change such keys in smaller transactions, and leave binlog_row_value_options empty";
 const KEY_CHANGED: &str = "frees a key that another shard has taken, and one of the two rows has changed its primary key, which \
     your replica may have skipped. Start from a new copy of the data";
+const CASCADED: &str = "frees a key that a row of another shard has taken, and a cascade may have changed that row since, which \
+    MySQL does not log. Start from a new copy of the data";
 const KEY_NOT_LOGGED: &str = "changes rows whose keys may have moved to another shard, and with binlog_row_metadata = MINIMAL \
     the router cannot tell. Set that to FULL on each mysqld, and ten minutes later start from a new copy of the data";
 
@@ -43,6 +45,8 @@ pub fn file_name(keyspace: &str, number: u32) -> String {
 
 #[derive(Default)]
 struct Transaction {
+    /// The time of its commit, until its first event is taken.
+    new_at_us: Option<u64>,
     gtid: Option<Gtid>,
     has_checksums: bool,
     /// The buffered events, GTID first. A long transaction is sent on as it arrives, with the source's declared length.
@@ -189,6 +193,7 @@ impl Rewriter {
         }
         self.open = Transaction {
             gtid: Some(gtid),
+            new_at_us: Some(times.commit_us),
             has_checksums,
             held: vec![gtid_event.to_vec()],
             ..Transaction::default()
@@ -201,6 +206,9 @@ impl Rewriter {
     }
 
     pub fn take(&mut self, found: &Event<'_>, event: &[u8], feed: &mut Feed) -> Result<(), Stop> {
+        if let Some((time_us, cascades)) = self.open.new_at_us.take().zip(feed.cascades.as_mut()) {
+            cascades.begin(time_us);
+        }
         let events = match found {
             Event::Table { schema, table } => {
                 return self.take_table((schema, table), event, feed);
@@ -322,6 +330,7 @@ impl Rewriter {
             RowLoss::Forgotten => FORGOTTEN,
             RowLoss::KeyNotLogged => KEY_NOT_LOGGED,
             RowLoss::KeyChanged => KEY_CHANGED,
+            RowLoss::Cascaded => CASCADED,
         };
         RouterError::Stream(format!("transaction {gtid} {reason}"))
     }
@@ -438,7 +447,6 @@ impl Rewriter {
         }
         self.send(feed)?;
         self.open = Transaction::default();
-        feed.cascades.iter_mut().for_each(Cascades::end_transaction);
         if self.offset > FILE_BYTES_MAX {
             self.begin_file(feed)
         } else {

@@ -3,11 +3,12 @@
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::rc::Rc;
 
+use vt_proto::key_history::{Key, KeyColumn};
 use vt_sql::ddl::decode;
 use vt_vschema::vindex::fold_text;
 use vt_wire::binlog::rows::keyed::{KeyedTable, Row};
 
-use crate::definitions::TableKeys;
+use crate::definitions::KeysInForce;
 
 pub type Name = Rc<[u8]>;
 /// The names of a shard and of a table.
@@ -25,11 +26,17 @@ pub struct Table {
     has_plain_key: bool,
     /// Whether the vschema lets a value of one of its unique keys pass between shards.
     pub has_spanning_keys: bool,
-    /// A remembered row may be gone, by a cascade that was not logged.
-    pub is_child: bool,
-    /// The number and collation of each column of the other keys that span shards.
-    keys: Vec<Vec<(usize, String)>>,
+    /// The other keys that span shards.
+    keys: Vec<Columns>,
+    /// The cascading foreign keys that refer to it, and its own, each with the hash of its name in this shard.
+    children: Vec<(Value, Columns, bool)>,
+    parents: Vec<(Value, Columns)>,
+    /// The marks of the tables from which a cascade can reach it by way of another.
+    ancestors: Vec<Value>,
 }
+
+/// The number and collation of each column of a key.
+type Columns = Vec<(usize, String)>;
 
 fn hash(parts: impl Hash) -> u64 {
     let mut hasher = DefaultHasher::new();
@@ -54,35 +61,55 @@ impl Table {
     pub fn new(
         place: Place,
         (layout, has_primary_key): (KeyedTable, bool),
-        known: Option<&TableKeys>,
+        known: Option<&KeysInForce>,
     ) -> Self {
-        let spanning = known.map(|it| &it.spanning);
-        let (mut keys, mut has_plain_key) = (Vec::new(), has_primary_key);
-        for (name, columns) in spanning.into_iter().flatten() {
-            if name == "PRIMARY" && columns.iter().all(|it| it.1.is_empty()) {
+        let (name, shard) = (String::from_utf8_lossy(&place.1).into_owned(), &place.0);
+        let columns = |key: &Key, name: fn(&KeyColumn) -> &str| -> Option<Columns> {
+            let all = key.columns.iter();
+            all.map(|it| Some((layout.position(name(it).as_bytes())?, it.collation.clone())))
+                .collect()
+        };
+        let (mut keys, mut children, mut parents) = (Vec::new(), Vec::new(), Vec::new());
+        let (mut has_plain_key, mut has_spanning_keys) = (has_primary_key, false);
+        for key in known
+            .iter()
+            .flat_map(|it| &it.all)
+            .filter(|it| it.table == name || it.parent == name)
+        {
+            let is_exact = key.columns.iter().all(|it| it.collation.is_empty());
+            let own = columns(key, |it| &it.name).filter(|_| key.table == name);
+            if key.is_unique() {
+                has_spanning_keys = true;
+                if let Some(own) = own.filter(|_| key.name != "PRIMARY" || !is_exact) {
+                    has_plain_key &= key.name != "PRIMARY";
+                    keys.push(own);
+                }
                 continue;
             }
-            let found = columns
-                .iter()
-                .map(|it| Some((layout.position(it.0.as_bytes())?, it.1.clone())));
-            if let Some(key) = found.collect() {
-                has_plain_key &= name != "PRIMARY";
-                keys.push(key);
-            }
+            let mark = hash((shard, &key.table, &key.name));
+            parents.extend(own.map(|it| (mark, it)));
+            // Texts with the same hash may differ, so only other values show for sure which children are deleted.
+            let deletes = is_exact && key.delete_rule == "CASCADE";
+            let referenced = columns(key, |it| &it.of_parent).filter(|_| key.parent == name);
+            children.extend(referenced.map(|it| (mark, it, deletes)));
         }
-        let has_spanning_keys = spanning.is_some_and(|it| !it.is_empty());
+        let ancestors = known.iter().flat_map(|it| it.far_ancestors(&name));
+        let ancestors =
+            Vec::from_iter(ancestors.map(|it| hash((shard, Name::from(it.as_bytes())))));
         Self {
             place,
             layout,
             has_plain_key,
             has_spanning_keys,
-            is_child: known.is_some_and(|it| it.is_child),
             keys,
+            children,
+            parents,
+            ancestors,
         }
     }
 
     pub fn has_keys(&self) -> bool {
-        self.has_plain_key || !self.keys.is_empty()
+        self.has_plain_key || !self.keys.is_empty() || !self.children.is_empty()
     }
 
     pub fn id_of(&self, row: &Row<'_>) -> RowId {
@@ -90,29 +117,53 @@ impl Table {
     }
 
     /// A key with a NULL holds no value.
-    pub fn values_of(&self, row: &Row<'_>) -> Vec<Value> {
+    fn value_of(&self, columns: &Columns, row: &Row<'_>) -> Option<Vec<Vec<u8>>> {
         let part = |(at, collation): &(usize, String)| {
             let stored = (*row.get(at)?)?;
-            let text = self
-                .layout
-                .string(*at, stored)
-                .filter(|_| !collation.is_empty());
-            Some((
-                *at,
-                text.map_or_else(|| stored.to_vec(), |it| comparable(it, collation)),
-            ))
+            let text = self.layout.string(*at, stored);
+            Some(match text {
+                Some(text) if !collation.is_empty() => comparable(text, collation),
+                _ => text.unwrap_or(stored).to_vec(),
+            })
         };
+        columns.iter().map(part).collect()
+    }
+
+    pub fn values_of(&self, row: &Row<'_>) -> Vec<Value> {
         let name = &self.place.1;
-        let keys = self.keys.iter();
-        let spanning = keys.filter_map(|key| {
-            Some(hash((
-                name,
-                key.iter().map(part).collect::<Option<Vec<_>>>()?,
-            )))
+        let spanning = self.keys.iter().filter_map(|key| {
+            let numbers = Vec::from_iter(key.iter().map(|it| it.0));
+            Some(hash((name, numbers, self.value_of(key, row)?)))
         });
         let plain = self
             .has_plain_key
             .then(|| hash((name, self.layout.key_of(row))));
         Vec::from_iter(plain.into_iter().chain(spanning))
+    }
+
+    /// The marks of this row's children, each with whether its DELETE surely deletes them.
+    pub fn as_parent(&self, row: &Row<'_>) -> Vec<(Value, bool)> {
+        let all = self.children.iter();
+        Vec::from_iter(all.filter_map(|(key, columns, deletes)| {
+            Some((hash((key, self.value_of(columns, row)?)), *deletes))
+        }))
+    }
+
+    /// The mark of all rows that a cascade from this table can reach by way of another.
+    pub fn as_ancestor(&self) -> Value {
+        hash(&self.place)
+    }
+
+    /// The marks of the changes that would cascade to this row.
+    pub fn as_child(&self, row: &Row<'_>) -> Box<[Value]> {
+        let own = self
+            .parents
+            .iter()
+            .filter_map(|(key, columns)| Some(hash((key, self.value_of(columns, row)?))));
+        own.chain(self.ancestors.iter().copied()).collect()
+    }
+
+    pub fn is_child(&self) -> bool {
+        !self.parents.is_empty()
     }
 }

@@ -48,6 +48,23 @@ fn named_in(sql: &[u8], options: &LexOptions, schema: &str, is_string: bool) -> 
     names
 }
 
+/// With this word in a program, its author declares that the SQL which it builds names no other keyspace.
+const OWN_KEYSPACE: &str = "vitrail_own_keyspace";
+
+/// Whether a program prepares SQL that is not written in it.
+fn may_name_any(sql: &[u8], options: &LexOptions) -> bool {
+    let items = Vec::from_iter(Cursor::new(sql, 0, options));
+    let words = Words { sql, items: &items };
+    let is_built = |at: usize| {
+        words.is(at, "PREPARE")
+            && words.is(at + 2, "FROM")
+            && items
+                .get(at + 3)
+                .is_some_and(|it| it.kind == TokenKind::UserVariable)
+    };
+    (0..items.len()).any(is_built) && !String::from_utf8_lossy(sql).contains(OWN_KEYSPACE)
+}
+
 /// Reports stored programs that refer across the move: they would fail after the switch, or use the copy before it.
 pub async fn check_programs(session: &mut Session, job: &Job, checked: &mut Checked) -> Result<()> {
     let mut staying = session.user_schemas().await?;
@@ -64,6 +81,13 @@ pub async fn check_programs(session: &mut Session, job: &Job, checked: &mut Chec
                 .any(moves)
         };
         if staying.contains(&home) {
+            // `tables move` renames the old tables within its switch.
+            if job.tables().is_none() && may_name_any(body.as_bytes(), &options) {
+                checked.problems.push(format!(
+                    "{kind} {home}.{name} builds SQL that may name the moving tables, and would read their old copy: drop it, or if \
+                     it never does that, put the comment /* {OWN_KEYSPACE} */ into its body"
+                ));
+            }
             checked.problems.extend(job.schemas.iter().find(is_used).map(|schema| format!(
                 "{kind} {home}.{name} uses tables of {schema} that would change their server: drop it, or change it not to use them"
             )));
@@ -79,6 +103,28 @@ pub async fn check_programs(session: &mut Session, job: &Job, checked: &mut Chec
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_sql_that_a_program_builds_may_name_any_keyspace() {
+        for (body, expected) in [
+            (
+                "BEGIN SET @s = CONCAT('SELECT * FROM ', name); PREPARE s FROM @s; END",
+                true,
+            ),
+            (
+                "BEGIN /* vitrail_own_keyspace */ PREPARE s FROM @s; END",
+                false,
+            ),
+            ("PREPARE s FROM 'DO 1'", false),
+            ("SELECT prepare x FROM t", false),
+        ] {
+            assert_eq!(
+                may_name_any(body.as_bytes(), &LexOptions::default()),
+                expected,
+                "{body}"
+            );
+        }
+    }
 
     #[test]
     fn a_schema_is_distinguished_from_a_table_of_the_same_name() {

@@ -1,7 +1,9 @@
 //! Tests which rows are sent again, on row events that are built here.
 
+use vt_proto::key_history::Key;
+
 use super::*;
-use crate::definitions::TableKeys;
+
 use crate::stream::feed::tests::event;
 
 const INSERT: u8 = 30;
@@ -164,20 +166,18 @@ fn at(time_us: u64) -> Times {
 
 /// Remembered rows of a table whose second column is unique over all shards.
 fn with_unique_text() -> RecentRows {
-    let spanning = [(
-        "b".to_owned(),
-        vec![("b".to_owned(), "utf8mb4_0900_ai_ci".to_owned())],
-    )]
-    .into();
-    let keys = [(
-        b"item".to_vec(),
-        TableKeys {
-            spanning,
-            is_child: false,
-        },
-    )];
+    with_keys(&[])
+}
+
+/// These are the rows of [`Key::query`] for further keys.
+fn with_keys(others: &[&str]) -> RecentRows {
+    let all = others.iter().chain(&["s,item,b,,,,,b,utf8mb4_0900_ai_ci,"]);
+    let all = Key::of_rows(all.map(|row| Vec::from_iter(row.split(',').map(str::to_owned))));
     RecentRows {
-        keys: Some(keys.into()),
+        keys: Some(KeysInForce {
+            all,
+            until_us: None,
+        }),
         is_for_replica: true,
         ..RecentRows::default()
     }
@@ -233,21 +233,45 @@ fn a_late_release_of_a_unique_value_is_followed_by_both_rows() {
 }
 
 #[test]
-fn a_child_that_a_cascade_has_deleted_does_not_come_back() {
-    for (deleted_us, count) in [(2, 1), (3, 0)] {
-        let mut recent = with_unique_text();
-        recent
-            .keys
-            .iter_mut()
-            .flatten()
-            .for_each(|it| it.1.is_child = true);
-        let mut at_time = |time_us, step| {
-            recent.begin(at(time_us));
-            repeated(&mut recent, &[step]).unwrap().len()
-        };
-        at_time(1, ("s$b", INSERT, &[(1, "x")]));
-        at_time(2, ("s$a", INSERT, &[(2, "x")]));
-        assert_eq!(at_time(deleted_us, ("s$a", DELETE, &[(2, "x")])), count);
+fn a_child_is_sent_again_only_if_no_cascade_has_reached_it() {
+    let (near, far) = (
+        "s,item,k,s,team,CASCADE,,a,,a",
+        "s,team,k,s,club,CASCADE,,a,,a",
+    );
+    for (keys, (parent, id), later_us, wanted) in [
+        (&[near][..], (b"team", 9), 1, Ok(1)),
+        (&[near], (b"team", 1), 1, Ok(0)),
+        (
+            &[&near.replace("CASCADE", "SET NULL")],
+            (b"team", 1),
+            1,
+            Err(RowLoss::Cascaded),
+        ),
+        (&[near, far], (b"club", 9), 1, Err(RowLoss::Cascaded)),
+        (&[near, far], (b"club", 9), 2 * SKEW_US, Ok(0)),
+    ] {
+        let mut recent = with_keys(keys);
+        recent.begin(at(1));
+        repeated(&mut recent, &[("s$b", INSERT, &[(1, "x")])]).unwrap();
+        let map = [
+            &[7, 0, 0, 0, 0, 0, 0, 0][..],
+            b"\x01s\0\x04",
+            parent,
+            &[0, 3, 1, 252, 1, 1, 4, 6],
+            NAMES,
+            KEY,
+        ];
+        recent.take_table((b"s$b", parent), &event(19, &map.concat()), false);
+        let mut deletion = rows(DELETE, &[(id, "")]);
+        // The flags of the other events have foreign keys off.
+        deletion[vt_wire::binlog::EVENT_HEADER_LENGTH + 6] = 1;
+        recent.take_rows(&deletion, false).unwrap();
+        recent.begin(at(1 + later_us));
+        let found = repeated(
+            &mut recent,
+            &[("s$a", INSERT, &[(2, "x")]), ("s$a", DELETE, &[(2, "x")])],
+        );
+        assert_eq!(found.map(|it| it.len()), wanted, "{keys:?} {id} {later_us}");
     }
 }
 
