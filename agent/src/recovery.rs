@@ -18,6 +18,7 @@ use std::{
 use tokio::{sync::watch, time::sleep};
 use tokio_util::sync::CancellationToken;
 use vt_agent_core::atomic_commit::{CLEANING_MS, Receipts};
+use vt_proto::commit_marks;
 use vt_router::topology::Topology;
 
 use crate::{
@@ -113,6 +114,20 @@ impl Recovery {
         }
     }
 
+    /// Keeps the table of commit marks short, because every check of snapshots reads it.
+    async fn fold_marks(&self) -> Result<(), AdminError> {
+        let mut conn = self.connect().await?;
+        let rows = conn.rows(&commit_marks::left_rows()).await?;
+        if rows.is_empty() {
+            return Ok(());
+        }
+        // Locks on gaps would hold up commits.
+        conn.execute("SET transaction_isolation = 'READ-COMMITTED'")
+            .await?;
+        conn.transaction(&commit_marks::fold(&rows), CLEANING_PERIOD)
+            .await
+    }
+
     async fn clean_decisions(&self) {
         let mut receipts = Receipts::default();
         loop {
@@ -121,6 +136,11 @@ impl Recovery {
                 && let Err(error) = decisions::delete_obsolete(self, &mut receipts).await
             {
                 tracing::debug!(%error, "cannot delete the decisions of finished atomic commits");
+            }
+            if self.is_on_duty()
+                && let Err(error) = self.fold_marks().await
+            {
+                tracing::debug!(%error, "cannot fold the commit marks of closed connections");
             }
         }
     }

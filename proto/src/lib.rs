@@ -16,6 +16,7 @@ pub mod certificate;
 pub mod cluster;
 #[cfg(feature = "rpc")]
 pub mod codec;
+pub mod commit_marks;
 pub mod convert;
 pub mod desired;
 pub mod epoch;

@@ -18,6 +18,7 @@ pub mod memory;
 pub mod observed;
 pub mod persisted;
 pub mod report;
+pub mod snapshots;
 pub mod tasks;
 
 pub use accept::{OutOfDate, Refusal, accept, recall};

@@ -10,6 +10,7 @@ mod choice;
 pub mod deferred;
 pub mod diagnostics;
 pub mod fence;
+mod habits;
 pub mod head;
 pub mod hold;
 pub mod internal;
@@ -56,6 +57,7 @@ use self::hold::Hold;
 use super::analysis::Analysis;
 use super::analysis::cache::StatementCache;
 use super::catalog::{CatalogCache, Names, Origins};
+use super::error::CommitError;
 use super::error::RouterError;
 use super::observe::digests::{DigestId, ThreadDigests};
 use super::observe::metrics::Metrics;
@@ -100,6 +102,7 @@ pub struct Worker {
     /// The (server, user) pairs where a user of this router's local file has no account, and uses the routers' own.
     pub strangers: RefCell<BTreeMap<(Endpoint, String), Instant>>,
     pub catalog: CatalogCache,
+    pub habits: habits::Habits,
     pub statements: StatementCache,
     /// A second worker with its own small pool. Without it, sessions whose transactions fill the main pool could not
     /// get a connection to generate an id.
@@ -169,6 +172,8 @@ pub struct Request {
     pub is_read_only: bool,
     /// Whether the statement may change rows, not counting stored functions; see [`Request::writes`].
     pub may_write: bool,
+    /// Whether it is, or is a part of, a client's plain read of tables.
+    pub reads_snapshot: bool,
     pub traits: Traits,
     pub untracked: Untracked,
     pub visibility: Visibility,
@@ -231,6 +236,7 @@ impl Request {
             answer,
             is_read_only: false,
             may_write: false,
+            reads_snapshot: false,
             traits: Traits::NONE,
             untracked: Untracked::Nothing,
             visibility: Visibility::All,
@@ -259,6 +265,7 @@ impl Request {
     pub fn describe(&mut self, analysis: &Analysis) {
         self.is_read_only = analysis.is_read_only;
         self.may_write = analysis.may_write;
+        self.reads_snapshot = analysis.reads_snapshot;
         self.traits = analysis.traits;
         self.untracked = analysis.untracked;
         self.visibility = analysis.visibility;
@@ -368,6 +375,12 @@ pub enum Failure {
     AnswerAfterPart(RouterError, u8),
     /// The client connection failed, which ends the session.
     Client(io::Error),
+}
+
+impl From<CommitError> for Failure {
+    fn from(error: CommitError) -> Self {
+        Self::Answer(error.into())
+    }
 }
 
 impl From<RouterError> for Failure {

@@ -466,7 +466,11 @@ impl RouterError {
             // Frameworks retry a transaction that fails with SQLSTATE 40001.
             Self::TransactionLost { .. }
             | Self::Deadlock
-            | Self::Commit(CommitError::RolledBack(_))
+            | Self::Commit(
+                CommitError::RolledBack(_)
+                | CommitError::SnapshotConflict
+                | CommitError::NoSnapshot(_),
+            )
             | Self::Workflow(WorkflowError::SwitchedInTransaction(_)) => *b"40001",
             Self::Commit(CommitError::UnknownXid) => *b"XAE04",
             Self::Unsupported(reason) => *reason.sql_state(),

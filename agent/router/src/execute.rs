@@ -6,10 +6,12 @@
 mod attempts;
 mod batch;
 mod commit;
+mod commit_watch;
 mod counts;
 mod ddl;
 mod describe;
 mod found_rows;
+mod hints;
 mod limits;
 mod load_data;
 mod locks;
@@ -101,6 +103,8 @@ pub struct Context {
     steps: Option<Box<vexplain::SentStatements>>,
     /// The client's statement neither writes nor locks rows.
     only_reads: bool,
+    /// Set while a client's plain read of tables runs: the keyspaces that it names.
+    plain_read: Option<Vec<String>>,
     /// The inserted rows have explicit ids; see [`Request::keeps_insert_id`].
     pub keeps_insert_id: bool,
     /// The statement calls a procedure that may change LAST_INSERT_ID(), which no response tells.

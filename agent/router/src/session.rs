@@ -271,7 +271,7 @@ impl Session {
         self.state.common.may_replan = false;
         self.switches.before_switch = None;
         self.context.end_command();
-        self.transaction.end_command(&self.worker, &self.state);
+        self.transaction.end_command(&self.worker, &mut self.state);
         let work = &self.state.work;
         if result.is_err() {
             work.cut_short();

@@ -9,6 +9,7 @@ mod pins;
 mod prepared;
 mod session_wide;
 mod timer;
+mod transaction;
 pub mod variables;
 mod written;
 
@@ -27,6 +28,7 @@ use vt_proto::user::User;
 use vt_sql::{ClientCharset, LexOptions, syntax::Modes};
 use vt_wire::{Capabilities, ServerStatus, collation};
 
+pub use self::transaction::{Broken, Joined, TransactionEnd};
 use self::variables::Variables;
 use super::error::{OverloadError, RouterError};
 use super::observe::digests::DigestId;
@@ -68,44 +70,11 @@ pub enum Visibility {
     All,
 }
 
-/// How a statement ends the current transaction.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum TransactionEnd {
-    Commit,
-    Rollback,
-    /// A rollback after which a new transaction begins at once.
-    RollbackAndChain,
-}
-
-/// Why a transaction was lost that the client believes is still open.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Broken {
-    /// The primary of this replica set was replaced.
-    Replaced { replica_set: String },
-    /// The transaction may have committed: the connection was lost during a statement that can commit.
-    Unknown { replica_set: String },
-    /// The transaction exceeded the time limit for transactions.
-    TooLong { limit_ms: u64 },
-    /// Its client sent nothing for longer than a query rule allows.
-    Idle { rule: u64, limit_ms: u64 },
-}
-
 /// A server connection that is reserved for this session, and the server and schema that it is for.
 #[derive(Debug)]
 pub struct Lease {
     pub connection: Box<Connection>,
     pub place: Rc<ServerPlace>,
-}
-
-/// How a transaction's additional server connection takes part in the commit, which may use XA to be atomic.
-#[derive(Debug, Clone)]
-pub struct Joined {
-    /// The XID, if this part of the transaction is an XA branch.
-    pub xid: Option<Xid>,
-    /// The session or a keyspace has asked for `twopc`, so a non-atomic commit is refused.
-    pub must_be_atomic: bool,
-    /// XA END was sent.
-    pub is_ended: bool,
 }
 
 /// What a client's login says about how it reads the binary log.
@@ -175,6 +144,10 @@ pub struct State {
     pub waits_briefly: bool,
     /// The open transaction may have changed rows.
     pub has_written: bool,
+    /// It may have locked rows by a read.
+    pub has_locked: bool,
+    /// It is still the one for which `Transaction` has a view.
+    pub has_view: bool,
     /// Whether a foreign key relies on rows that the transaction has only locked.
     pub relies_on_locks: bool,
     pub joined: Option<Box<Joined>>,
@@ -218,6 +191,8 @@ impl State {
             is_rehearsal: false,
             waits_briefly: false,
             has_written: false,
+            has_locked: false,
+            has_view: false,
             relies_on_locks: false,
             joined: None,
             slot: None,
@@ -282,7 +257,7 @@ impl State {
         self.common.insert_id = LastInsertId::new(0);
         self.status = ServerStatus::AUTOCOMMIT;
         self.may_have_ended = false;
-        self.has_written = false;
+        (self.has_written, self.has_locked, self.has_view) = (false, false, false);
         self.pins = Pins::default();
         self.answered = 0;
         self.was_at_replica = false;
@@ -486,7 +461,7 @@ impl State {
             .without(ServerStatus::IN_TRANSACTION)
             .without(ServerStatus::IN_TRANSACTION_READONLY);
         self.may_have_ended = false;
-        self.has_written = false;
+        (self.has_written, self.has_locked, self.has_view) = (false, false, false);
         self.pins.xa = Xa::None;
         self.pins.cursors.clear();
         self.pins.diagnostics = false;

@@ -12,13 +12,17 @@ mod crossing;
 mod gates;
 mod moves;
 mod named_locks;
+mod opening;
 pub mod parallel;
 mod participants;
 mod pending;
 mod savepoints;
 mod single_writer;
 mod start;
+mod sums;
+pub mod together;
 mod two_phases;
+mod view;
 
 use std::pin::pin;
 
@@ -32,11 +36,16 @@ pub use self::branches::chosen_mode;
 use self::characteristics::Characteristics;
 pub use self::commit::Committer;
 pub use self::crossing::{may_cross, target_of_diagnostics};
+pub use self::gates::Gate;
 use self::moves::Moves;
 pub use self::named_locks::concerns_lock;
+pub use self::opening::Opening;
 use self::participants::Participant;
 use self::pending::Effect;
-use self::start::Start;
+use self::start::{Start, Suspended};
+pub use self::sums::Reading;
+use self::view::View;
+pub use self::view::{is_strict, sets_around};
 use super::backend::sink::Sink;
 use super::backend::{Failure, Request, Target, Worker, settle, single};
 use super::state::variables::Mode;
@@ -60,6 +69,9 @@ pub struct Transaction {
     /// What is pending on the session's own connection may differ from `characteristics`.
     may_own_differ: bool,
     start: Start,
+    view: View,
+    /// The client's transaction, while a query runs in one of the router's instead.
+    suspended: Option<Box<Suspended>>,
     /// The router began the transaction for one statement, without the client's knowledge.
     is_implicit: bool,
     /// The replica set that the transaction has written to, with `transaction_mode = 'single'`.
@@ -100,6 +112,15 @@ impl Transaction {
         let was_unused = self.before_request(own, request);
         if self.is_unused(own) && !is_at_lock_holder {
             Box::pin(self.move_unused(worker, own, request)).await?;
+        }
+        if request.begun.is_none() {
+            pin!(Opening::before(
+                self,
+                worker,
+                own,
+                std::slice::from_ref(request)
+            ))
+            .await?;
         }
         // The rare paths are boxed, so that sessions at one replica set need no memory for them.
         let result = match self.participant_for(own, request) {
@@ -252,7 +273,8 @@ impl Transaction {
     }
 
     /// Between two commands: releases each participant that has no transaction and no warnings that the client may ask for.
-    pub fn end_command(&mut self, worker: &Worker, own: &State) {
+    pub fn end_command(&mut self, worker: &Worker, own: &mut State) {
+        self.tend_view(worker, own);
         if !own.is_in_transaction() && !own.pins.next_transaction {
             self.characteristics.forget_choice();
             self.may_own_differ = false;
@@ -285,7 +307,7 @@ impl Transaction {
                 }
             })
         });
-        parallel::finish(rollbacks.collect(), false).await;
+        together::finish(rollbacks.collect(), false).await;
         self.release_others(worker);
     }
 
@@ -308,6 +330,7 @@ impl Transaction {
         if own.lease.is_some() && (own.is_in_transaction() || !own.is_autocommit()) {
             self.roll_back_first(worker, own).await;
         }
+        self.end_view(worker, own);
     }
 
     /// Releases all connections of a session that ends or is reset, and with them its locks.
@@ -321,6 +344,7 @@ impl Transaction {
     fn release_all(&mut self, worker: &Worker, own: &mut State) {
         self.release_others(worker);
         self.start = Start::default();
+        self.end_view(worker, own);
         settle::release(worker, own);
     }
 }

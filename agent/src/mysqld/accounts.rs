@@ -9,6 +9,7 @@
 use std::fmt;
 
 use vt_proto::atomic_commit::{DECISIONS, GATE, SCHEMA};
+use vt_proto::commit_marks::COMMIT_MARKS;
 use vt_proto::key_history::KEY_HISTORY;
 use vt_proto::layouts::LAYOUTS;
 use vt_proto::row_moves::ROW_MOVES;
@@ -166,10 +167,11 @@ pub(crate) fn app_account(password: &str) -> Option<Vec<String>> {
 }
 
 /// The internal tables that the routers' own account uses, with its privileges on each.
-pub(crate) const APP_TABLES: [(&str, &str); 6] = [
+pub(crate) const APP_TABLES: [(&str, &str); 7] = [
     (DECISIONS, "SELECT, INSERT, UPDATE"),
     (GATE, "SELECT, INSERT, UPDATE"),
     (ROW_MOVES, "SELECT, INSERT, UPDATE"),
+    (COMMIT_MARKS, "SELECT, INSERT, UPDATE"),
     (LAYOUTS, "SELECT"),
     (KEY_HISTORY, "SELECT"),
     ("events", "SELECT"),

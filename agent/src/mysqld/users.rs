@@ -14,6 +14,7 @@ use std::{
 
 use vt_proto::{
     atomic_commit::{DECISIONS, GATE, SCHEMA},
+    commit_marks::COMMIT_MARKS,
     ids::ReplicaSetName,
     layouts::LAYOUTS,
     routing::{KeyspaceRoute, RoutingSnapshot},
@@ -220,9 +221,11 @@ impl Account {
         };
         grant(GATE, &["SELECT"]);
         grant(LAYOUTS, &["SELECT"]);
+        grant(COMMIT_MARKS, &["SELECT"]);
         // The `ddl` right counts as writing here, because CREATE TABLE ... SELECT writes rows too.
         if has(|it| it.write || it.ddl || it.admin) {
             grant(DECISIONS, &["INSERT"]);
+            grant(COMMIT_MARKS, &["INSERT", "SELECT", "UPDATE"]);
             grant(ROW_MOVES, &["INSERT", "SELECT", "UPDATE"]);
         }
         account

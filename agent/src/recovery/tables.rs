@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use vt_proto::atomic_commit::{DECISIONS, GATE, SCHEMA};
-use vt_proto::key_history;
 use vt_proto::layouts::{self, LAYOUTS};
 use vt_proto::row_moves::MoveCounter;
+use vt_proto::{commit_marks, key_history};
 
 use crate::mysqld::{
     admin_conn::{AdminConn, AdminError},
@@ -47,6 +47,7 @@ async fn create(conn: &mut AdminConn) -> Result<(), AdminError> {
         ),
         format!("INSERT IGNORE INTO {SCHEMA}.{GATE} VALUES (1)"),
         MoveCounter::create_table(),
+        commit_marks::create_table(),
         key_history::create_table(),
         layouts::create_table(),
     ] {

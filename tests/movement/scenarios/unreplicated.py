@@ -192,15 +192,15 @@ def stored_programs_and_tables_are_checked_against_each_other(stage: Stage) -> N
 @scenario(345)
 def a_table_that_came_with_local_times_admits_only_writers_in_the_zone_of_the_server(stage: Stage) -> None:
     """A migration or an earlier release can bring such a table."""
-    name, other, admin = stage.keyspace(), stage.keyspace(), stage.admin()
+    cases, name, other, admin = Cases(), stage.keyspace(), stage.keyspace(), stage.admin()
     admin.run(f"CREATE TABLE {name}.sale (id INT PRIMARY KEY, at TIMESTAMP, day DATE AS (DATE(at)) STORED)")
     stage.callback(admin.run, f"DROP TABLE {name}.sale")
     stage.application(other).run("CREATE TABLE log (id INT AUTO_INCREMENT PRIMARY KEY, at DATETIME)")
-    insert, offset = "INSERT INTO log (at) VALUES (NOW())", admin.value("SELECT TIME_FORMAT(TIMEDIFF(NOW(), UTC_TIMESTAMP()), '%H:%i')")
-    own, foreign = f"SET time_zone = '{offset if offset[0] == '-' else '+' + offset}'", "SET time_zone = '+09:17'"
+    insert, own, foreign = "INSERT INTO log (at) VALUES (NOW())", "SET time_zone = 'SYSTEM'", "SET time_zone = '+09:17'"
     for statements in ((foreign, insert), (f"{foreign}; {insert}",), (own, insert, insert, foreign, insert), (foreign, f"PREPARE s FROM '{insert}'", "EXECUTE s")):
-        with connect(stage, other, client_flag=CLIENT.MULTI_STATEMENTS) as session, fails(f"table {name}.sale"):
+        with cases.case(str(statements)), connect(stage, other, client_flag=CLIENT.MULTI_STATEMENTS) as session, fails(f"table {name}.sale"):
             session.run(*statements)
+    cases.finish()
     session = stage.application(other)
     session.run(foreign, "BEGIN")
     equal(session.value("SELECT COUNT(*) FROM log"), 2, "the rows that were written in the server's zone")

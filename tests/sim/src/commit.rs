@@ -2,7 +2,7 @@
 //! coordinators fail.
 //!
 //! Production code decides: a commit's steps and what follows each failure, which branches are overdue, which decisions
-//! are deleted, and where restores end. Servers, the agents' statements and the snapshot reader are models. A new
+//! are deleted, when a reader stops commits, and where restores end. Servers, the agents' statements and the snapshot reader are models. A new
 //! primary has every acknowledged write and any part of the rest; [`crate::failover`] tests that. The old one may go on
 //! answering. Without coordinators, agents keep their routing.
 //!
@@ -11,7 +11,7 @@
 //! 1. In the end each transfer is on all its replica sets or on none, so the sum of the balances is kept.
 //! 2. A client that heard OK finds its transfer, and one that heard of a rollback does not.
 //! 3. Once the faults have ended, nothing stays prepared and no decision stays.
-//! 4. A consistent snapshot sees no part of a transfer.
+//! 4. A reader sees no part of a transfer.
 //! 5. Neither does a restore, with clocks that differ and archives that end early.
 
 mod agent;
@@ -30,6 +30,7 @@ pub enum Sabotage {
     RollsBackWhenUnsure,
     DeletesUnasked,
     IgnoresPreparedBranches,
+    SkipsCheckOfSnapshots,
     RestoresByTimeAlone,
 }
 

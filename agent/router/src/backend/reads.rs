@@ -32,7 +32,9 @@ const APPLIED_TIME: Duration = Duration::from_secs(1);
 pub fn role_for(state: &State, request: &Request, declared: Role, at_primary: bool) -> Role {
     match declared {
         Role::Primary | Role::Rdonly => declared,
-        Role::Replica | Role::Split if at_primary => Role::Primary,
+        Role::Replica | Role::Split if at_primary || state.common.prefers_primaries => {
+            Role::Primary
+        }
         Role::Replica => Role::Replica,
         // A statement that asks about the previous one, such as SHOW WARNINGS, must run on the same server.
         Role::Split

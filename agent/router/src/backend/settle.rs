@@ -214,6 +214,10 @@ fn note_writes(state: &mut State, request: &Request, summary: &Summary) {
     // A refused write must not count, because a read-only transaction could not record an atomic commit's decision.
     let is_read_only = summary.error == Some(READ_ONLY_TRANSACTION);
     state.has_written = !is_over && (state.has_written || request.writes() && !is_read_only);
+    state.has_locked =
+        !is_over && (state.has_locked || request.traits.intersects(Traits::LOCKING_READ));
+    let is_another = request.traits.intersects(Traits::IMPLICIT_COMMIT) && summary.error.is_none();
+    state.has_view &= !(is_over || is_another || summary.error == Some(LOCK_DEADLOCK));
 }
 
 fn pin(state: &mut State, request: &Request, summary: &Summary) {

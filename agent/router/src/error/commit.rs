@@ -35,6 +35,22 @@ pub enum CommitError {
     )]
     SnapshotBlocked(String),
     #[error(
+        "vitrail: the transaction was rolled back, because it reads a further replica set that has other commits than its snapshot; try restarting transaction"
+    )]
+    SnapshotConflict,
+    #[error(
+        "vitrail: the transaction was rolled back, because it could not get a snapshot of several replica sets; try restarting transaction. {0}"
+    )]
+    NoSnapshot(String),
+    #[error(
+        "vitrail: the replicas did not have the same commits within vitrail_read_wait_ms; raise that, read from the primaries, or SET vitrail_snapshot = 'off'"
+    )]
+    ReplicasDiffer,
+    #[error(
+        "vitrail: atomic commits kept changing the replica sets that this query reads; send it before the transaction locks rows, or at REPEATABLE READ"
+    )]
+    Overtaken,
+    #[error(
         "vitrail: the XA format id 5657682 is reserved for Vitrail's atomic commits; use another"
     )]
     ReservedFormat,
@@ -59,7 +75,8 @@ impl CommitError {
             Self::Unsupported(..) | Self::NotAlone | Self::XaBesideUpload => {
                 error_code::NOT_SUPPORTED_YET
             }
-            Self::SnapshotBlocked(_) => LOCK_WAIT_TIMEOUT,
+            Self::SnapshotBlocked(_) | Self::ReplicasDiffer | Self::Overtaken => LOCK_WAIT_TIMEOUT,
+            Self::SnapshotConflict | Self::NoSnapshot(_) => error_code::LOCK_DEADLOCK,
             Self::ReservedFormat | Self::UnreadableXid => INVALID_XID,
             Self::UnknownXid => UNKNOWN_XID,
             Self::InternalSchema => error_code::TABLE_ACCESS_DENIED,

@@ -11,7 +11,7 @@ use crate::analysis::Analysis;
 use crate::backend::Failure;
 use crate::backend::settle::has_unread_insert_id;
 use crate::catalog::StatementCatalog;
-use crate::error::{RouterError, TRANSACTION_LOST};
+use crate::error::{CommitError, RouterError, TRANSACTION_LOST};
 
 /// The most attempts after the first. The last one takes locks with which no other session can get in between.
 const REPEATS_MAX: u8 = 2;
@@ -22,9 +22,11 @@ const OF_A_NEW_ROW: [u16; 2] = [DUPLICATE_ENTRY, 1452];
 pub(super) fn has_raced(failure: &Failure) -> bool {
     matches!(
         failure,
-        Failure::Answer(RouterError::OverShards(
-            Refusal::Overtaken | Refusal::RowsMoved(_) | Refusal::CopiesDiffer
-        ))
+        Failure::Answer(
+            RouterError::OverShards(
+                Refusal::Overtaken | Refusal::RowsMoved(_) | Refusal::CopiesDiffer
+            ) | RouterError::Commit(CommitError::Overtaken)
+        )
     )
 }
 
@@ -37,7 +39,7 @@ impl Attempts<'_, '_> {
     /// Plans and runs a sharded statement. `is_binary`: it is prepared. The response starts at `sequence`.
     pub async fn run(
         &mut self,
-        mut catalog: StatementCatalog,
+        catalog: StatementCatalog,
         (sql, analysis): (&[u8], &Analysis),
         is_binary: bool,
         sequence: u8,
@@ -50,7 +52,23 @@ impl Attempts<'_, '_> {
         }
         self.executor.context.names = catalog.names();
         self.executor.context.only_reads = analysis.is_read_only;
-        let mut may_lose_primary = analysis.is_read_only;
+        self.executor.context.plain_read =
+            analysis.reads_snapshot.then(|| analysis.schemas.clone());
+        let reply = self
+            .until_done(catalog, (sql, analysis), is_binary, sequence)
+            .await;
+        self.executor.context.plain_read = None;
+        reply
+    }
+
+    async fn until_done(
+        &mut self,
+        mut catalog: StatementCatalog,
+        (sql, analysis): (&[u8], &Analysis),
+        is_binary: bool,
+        sequence: u8,
+    ) -> Result<Reply, Failure> {
+        let (mut may_lose_primary, mut conflicts) = (analysis.is_read_only, 0);
         // These cannot be retried: a file can be read only once, and a variable would be assigned twice.
         let runs_once = matches!(analysis.first.kind, Kind::LoadData { .. })
             || analysis.traits.contains(Traits::ASSIGNS_USER_VARIABLE);
@@ -79,6 +97,15 @@ impl Attempts<'_, '_> {
                 Err(Failure::AnswerAfterPart(error, next)) if *next == sequence => error,
                 _ => return reply,
             };
+            // Nothing has been read or assigned yet, and the next attempt opens all its snapshots at once.
+            if was_implicit
+                && conflicts < REPEATS_MAX
+                && *error == CommitError::SnapshotConflict.into()
+            {
+                conflicts += 1;
+                self.executor.state.resume_timer();
+                continue;
+            }
             let has_lost_deadlock = self
                 .rolls_back_after_deadlock(error, repeats > 0 && restart.is_some())
                 .await;

@@ -10,8 +10,8 @@ use vt_sql::{Kind, LexOptions, Lexer, TokenKind};
 use super::{Executor, ServerStatement};
 use crate::backend::{Failure, Target};
 use crate::catalog::{StatementCatalog, is_open};
-use crate::state::{Broken, Role};
-use crate::transaction::chosen_mode;
+use crate::state::Broken;
+use crate::transaction::{Opening, chosen_mode};
 
 pub(super) fn is_lock_or_snapshot(kind: &Kind) -> bool {
     match kind {
@@ -76,13 +76,12 @@ impl ConsistentSnapshot<'_, '_> {
     }
 
     /// Whether atomic commits may span these replica sets, so that their snapshots must be opened together.
-    fn needs_gates(&self, targets: &[(usize, Target)]) -> bool {
+    fn must_agree(&self, targets: &[(usize, Target)]) -> bool {
         let snapshot = self.executor.worker.topology.load();
         let schemas = targets.iter().map(|it| &*it.1.schema);
         targets.len() > 1
             && chosen_mode(&snapshot, self.executor.state, schemas) != TransactionMode::Multi
             && targets.iter().all(|it| snapshot.commits_atomically(&it.1.replica_set))
-            && matches!(self.executor.state.role(), Role::Primary | Role::Split)
             // Below REPEATABLE READ, MySQL ignores WITH CONSISTENT SNAPSHOT.
             && !self.executor.transaction.is_below_repeatable_read(self.executor.state)
     }
@@ -94,9 +93,9 @@ impl ConsistentSnapshot<'_, '_> {
         begin: &[u8],
     ) -> Result<(), Failure> {
         let mut targets = replica_sets(catalog);
-        let needs_gates = self.needs_gates(&targets);
-        targets.retain(|it| needs_gates || is_open(&self.executor.worker.topology.load(), &it.1));
-        let mut first = if needs_gates {
+        let agree = self.must_agree(&targets);
+        targets.retain(|it| agree || is_open(&self.executor.worker.topology.load(), &it.1));
+        let mut first = if agree {
             self.executor
                 .here(without_snapshot(begin, &self.executor.state.common.lex))
         } else {
@@ -107,7 +106,7 @@ impl ConsistentSnapshot<'_, '_> {
         }
         self.executor.require(&first).await?;
         let targets = Vec::from_iter(targets.into_iter().map(|it| it.1));
-        let done = self.join_all(targets, needs_gates).await;
+        let done = self.join_all(targets, agree).await;
         // The client gets an error and assumes no transaction, so whatever has begun must end with this statement.
         done.inspect_err(|_| {
             self.executor.transaction.set_implicit(true);
@@ -117,7 +116,7 @@ impl ConsistentSnapshot<'_, '_> {
     /// Reopens the snapshot before a sharded keyspace's first statement: mysqldump begins its transaction before USE.
     pub async fn reopen_snapshot(&mut self, catalog: &StatementCatalog) -> Result<(), Failure> {
         let targets = replica_sets(catalog);
-        if !self.needs_gates(&targets) {
+        if !self.must_agree(&targets) {
             return Ok(());
         }
         let targets = Vec::from_iter(targets.into_iter().map(|it| it.1));
@@ -137,17 +136,20 @@ impl ConsistentSnapshot<'_, '_> {
         done
     }
 
-    async fn join_all(&mut self, targets: Vec<Target>, needs_gates: bool) -> Result<(), Failure> {
-        for target in &targets {
-            let (target, sql) = (Some(target.clone()), b"DO 0".to_vec());
+    async fn join_all(&mut self, targets: Vec<Target>, agree: bool) -> Result<(), Failure> {
+        if agree {
+            let Executor {
+                worker,
+                state,
+                transaction,
+                ..
+            } = self.executor;
+            return Opening::at_once(transaction, worker, state, targets).await;
+        }
+        for target in targets {
+            let (target, sql) = (Some(target), b"DO 0".to_vec());
             self.executor
                 .require(&ServerStatement { target, sql })
-                .await?;
-        }
-        if needs_gates {
-            self.executor
-                .transaction
-                .open_snapshots(self.executor.worker, self.executor.state, targets)
                 .await?;
         }
         Ok(())

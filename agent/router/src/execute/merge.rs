@@ -10,6 +10,7 @@ use vt_wire::response::read_column_count;
 use vt_wire::{Capabilities, Malformed, PayloadReader};
 
 use super::moves::Watcher;
+use super::snapshot::spread_snapshot;
 use super::zerofill::Widths;
 use super::{Executor, Reply};
 use crate::backend::renamed::{binary_lead, width};
@@ -82,6 +83,9 @@ impl RowSender<'_, '_> {
         (parts, order): (&[Part], Option<&Merged>),
         rows_max: u64,
     ) -> Result<Sent, Failure> {
+        if parts.iter().any(|it| it.set != parts[0].set) {
+            Box::pin(spread_snapshot(self.executor, &parts[0])).await?;
+        }
         let mut prepared = Vec::new();
         let requests = parts.iter().map(|part| {
             let statement = self.executor.statement_of(part.clone())?;

@@ -8,17 +8,20 @@ use vt_planner::sharding::{MovingRows, NEUTRAL_SCHEMA, Refusal};
 use vt_proto::row_moves::MoveCounter;
 use vt_sql::Traits;
 
+use super::commit_watch::CommitWatch;
 use super::{Context, Executor};
 use crate::backend::own_account::{WITHOUT_INTERNAL_TABLE, number, rows_of};
 use crate::backend::{Failure, Target, Worker, internal, settle};
 use crate::error::RouterError;
 use crate::state::State;
-use crate::transaction::parallel::finish;
+use crate::transaction::sets_around;
+use crate::transaction::together::finish;
 
 /// The tables that the running statement searches in several shards.
 #[derive(Default)]
 pub(super) struct Watches {
     all: Vec<Watch>,
+    commits: Option<CommitWatch>,
     /// Whether counters stay locked until the statement ends.
     pub holds_counters: bool,
 }
@@ -67,10 +70,13 @@ async fn read(worker: &Worker, watches: &mut [Watch], begins: bool) {
 impl Watches {
     /// Whether the statement may yet have to be undone, because it has missed a row.
     pub fn may_fail(&self) -> bool {
-        !self.all.is_empty()
+        !self.all.is_empty() || self.commits.is_some()
     }
 
     pub fn end(&mut self, worker: &Worker) {
+        if let Some(commits) = self.commits.take() {
+            commits.end(worker);
+        }
         for mut watch in self.all.drain(..) {
             settle::release_after_reads(worker.side(), &mut watch.state);
         }
@@ -131,6 +137,32 @@ impl Watcher<'_, '_> {
         failure.map_or(Ok(()), |it| Err(it.into()))
     }
 
+    /// Watches the atomic commits between the replica sets of a plain read.
+    pub(super) async fn watch_commits(&mut self) -> Result<(), Failure> {
+        let Executor {
+            worker,
+            state,
+            context,
+            ..
+        } = self.executor;
+        let named = context.plain_read.iter().flatten().map(String::as_str);
+        let targets = sets_around(worker, state, named);
+        if targets.len() < 2
+            || context
+                .watches
+                .as_ref()
+                .is_some_and(|it| it.commits.is_some())
+        {
+            return Ok(());
+        }
+        let watch = context
+            .watches
+            .get_or_insert_default()
+            .commits
+            .insert(CommitWatch::new(targets));
+        watch.begin(worker, state, context.repeats == 0).await
+    }
+
     /// Fails if rows may have moved unseen since the statement began to look for them. It ends the watch.
     pub(super) async fn check_moves(&mut self) -> Result<(), Failure> {
         let Executor {
@@ -152,6 +184,9 @@ impl Watcher<'_, '_> {
         else {
             return Ok(());
         };
+        if let Some(commits) = &mut watches.commits {
+            Box::pin(commits.check(self.executor.worker, self.executor.state)).await?;
+        }
         let before = Vec::from_iter(watches.all.iter().map(|it| it.moves.clone().ok()));
         Box::pin(read(self.executor.worker.side(), &mut watches.all, false)).await;
         let checked = watches

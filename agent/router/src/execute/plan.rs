@@ -240,6 +240,8 @@ impl Executor<'_> {
         // The router must answer itself if it has a transaction or a watch to end, or a generated id to report.
         let is_unfinished =
             self.transaction.is_implicit() || self.context.is_watching() || plan.relies_on_gaps;
+        // SELECT ... INTO answers as a write does.
+        let writes = writes || statement.traits.contains(Traits::INTO_VARIABLE);
         let needs_router = writes && is_unfinished || plan.new_ids.is_some();
         plan.route = match plan.route {
             // The router has to add its own warning to the response.

@@ -14,10 +14,12 @@ use vt_wire::Capabilities;
 use vt_wire::result_set::{TextResult, parse_row};
 use vt_wire::scanner::Summary;
 
+use super::hints::{with_hint, without_size_limit};
 use super::moves::Watcher;
 use super::planner_thread::PlannerRun;
 use super::requests::unsharded_target;
 use super::sequences::Sequences;
+use super::snapshot::spread_snapshot;
 use super::undo::Undo;
 use super::vexplain::{STEPS_MAX, SentStatement};
 use super::{Executor, ServerStatement};
@@ -325,6 +327,9 @@ impl Servers for Executor<'_> {
         fetches: &[Fetch],
         mut take: impl FnMut(usize, &Row) -> Result<(), Refusal>,
     ) -> Result<(), Failure> {
+        if let Some(first) = fetches.first() {
+            Box::pin(spread_snapshot(self, &first.part)).await?;
+        }
         let request =
             |it: &Fetch| self.request_for(&self.statement_at(Some(&it.part), it.part.sql(&[]))?);
         let requests = fetches.iter().map(request).collect::<Result<_, _>>()?;
@@ -556,27 +561,6 @@ impl Executor<'_> {
 fn hides_columns(state: &State) -> bool {
     let name = b"show_gipk_in_create_table_and_information_schema";
     state.has_setting(name, b"OFF")
-}
-
-/// The session's `max_join_size` is meant for its own queries, not for those by which the router checks a key.
-fn without_size_limit(state: &State, sql: Vec<u8>) -> Vec<u8> {
-    match state.setting(b"max_join_size") {
-        Some(_) => with_hint(sql, b"SET_VAR(sql_big_selects = ON)"),
-        None => sql,
-    }
-}
-
-/// Adds an optimizer hint to the first SELECT. It joins an existing hint comment, because MySQL reads only one.
-fn with_hint(sql: Vec<u8>, hint: &[u8]) -> Vec<u8> {
-    const SELECT: &[u8] = b"SELECT";
-    let Some(at) = sql.windows(SELECT.len()).position(|it| it == SELECT) else {
-        return sql;
-    };
-    let (head, rest) = sql.split_at(at + SELECT.len());
-    match rest.trim_ascii_start().strip_prefix(b"/*+") {
-        Some(others) => [head, b" /*+ ", hint, b" ", others].concat(),
-        None => [head, b" /*+ ", hint, b" */", rest].concat(),
-    }
 }
 
 /// What a write has done. Its warnings are only counted.

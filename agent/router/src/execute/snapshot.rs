@@ -1,5 +1,5 @@
-//! Queries that take several round trips. With autocommit they run in a transaction that the router starts, so that all
-//! steps see one snapshot of each replica set.
+//! Queries that take several round trips or read several replica sets. Unless the client's transaction has snapshots, they run
+//! in one that the router starts, so that all their parts see the same commits.
 
 use vt_interpreter::prepare_again;
 use vt_planner::sharding::{Part, Plan, Route};
@@ -8,12 +8,13 @@ use vt_wire::packet::put_packet;
 use super::merge::RowSender;
 use super::moves::Watcher;
 use super::zerofill::Widths;
-use super::{Executor, Reply};
+use super::{Context, Executor, Reply};
 use crate::backend::Failure;
 use crate::backend::diagnostics::Diagnostics;
 use crate::backend::sink::{KEPT_LENGTH_MAX, write_within};
 use crate::catalog::StatementCatalog;
 use crate::error::RouterError;
+use crate::transaction::is_strict;
 use crate::transaction::parallel::fill;
 
 /// The outcome of a LIMIT query that joins only a table's first rows, and so is correct only if it fills the LIMIT.
@@ -26,14 +27,39 @@ enum Attempt {
     Dropped,
 }
 
+/// Call before a read that goes to several replica sets, or that others on further ones follow.
+pub(super) async fn spread_snapshot(
+    executor: &mut Executor<'_>,
+    first: &Part,
+) -> Result<(), Failure> {
+    let (snapshot, set) = (
+        executor.worker.topology.load(),
+        executor.worker.catalog.set(first.set),
+    );
+    if executor.context.plain_read.is_some()
+        && set.is_some_and(|it| snapshot.commits_atomically(&it))
+        && is_strict(&snapshot, executor.state, [first.schema.as_str()])
+    {
+        executor.open_snapshot(Some(first)).await?;
+    }
+    Ok(())
+}
+
+impl Context {
+    /// Whether the statement would lock nothing more at REPEATABLE READ.
+    fn may_raise_isolation(&self) -> bool {
+        self.only_reads || self.plain_read.is_some()
+    }
+}
+
 impl Executor<'_> {
     /// Whether all reads of a statement see the same rows, once [`Executor::open_snapshot`] was called.
     pub(super) fn has_snapshot(&self) -> bool {
         if self.state.is_in_transaction() || !self.state.is_autocommit() {
             self.transaction.has_default_isolation(self.state)
         } else {
-            let is_fixed =
-                self.context.only_reads || self.transaction.has_default_isolation(self.state);
+            let is_fixed = self.context.may_raise_isolation()
+                || self.transaction.has_default_isolation(self.state);
             is_fixed
                 && !self.state.pins.has_table_locks
                 && !self.transaction.allows_dirty_reads(self.state)
@@ -41,9 +67,25 @@ impl Executor<'_> {
     }
 
     pub(super) async fn open_snapshot(&mut self, first: Option<&Part>) -> Result<(), Failure> {
-        let is_open = self.transaction.is_implicit() || self.state.is_in_transaction();
-        // Send no BEGIN without autocommit (the first read begins a transaction), or if it could end LOCK TABLES.
-        if is_open || !self.state.is_autocommit() || !self.has_snapshot() {
+        let (transaction, state) = (&mut *self.transaction, &mut *self.state);
+        if transaction.is_implicit() {
+            return Ok(());
+        }
+        // Without autocommit, the first read begins a transaction.
+        if state.is_in_transaction() || !state.is_autocommit() {
+            let has_no_snapshot = transaction.is_below_repeatable_read(state)
+                && !transaction.allows_dirty_reads(state);
+            if self.context.plain_read.is_none()
+                || !has_no_snapshot
+                || state.common.variables.tears_reads
+            {
+                return Ok(());
+            }
+            if !self.context.only_reads || !transaction.suspend(self.worker, state).await {
+                return Watcher { executor: self }.watch_commits().await;
+            }
+        } else if !self.has_snapshot() {
+            // BEGIN could end LOCK TABLES.
             return Ok(());
         }
         let target = match first.filter(|_| !self.state.is_bound()) {
@@ -56,7 +98,7 @@ impl Executor<'_> {
         } else {
             "START TRANSACTION"
         };
-        let isolation = (self.context.only_reads
+        let isolation = (self.context.may_raise_isolation()
             && !self.transaction.has_default_isolation(self.state))
         .then_some(isolation);
         for sql in isolation.into_iter().chain([begin]) {
@@ -78,7 +120,9 @@ impl Executor<'_> {
             )
             .await;
         }
-        self.end_implicit(true).await
+        let was_implicit = self.end_implicit(true).await;
+        Box::pin(self.transaction.resume(self.worker, self.state)).await;
+        was_implicit
     }
 }
 

@@ -12,10 +12,16 @@ use crate::error::RouterError;
 use crate::execute::Executor;
 use crate::state::State;
 
-/// Has a row if the session's clock differs from the server's, now or in another season.
-const IS_OTHER_ZONE: &str = "SELECT 1 FROM (SELECT UTC_TIMESTAMP() AS t UNION ALL SELECT UTC_TIMESTAMP() - INTERVAL 4 MONTH \
-    UNION ALL SELECT UTC_TIMESTAMP() - INTERVAL 8 MONTH) AS times \
-    WHERE CONVERT_TZ(t, '+00:00', @@time_zone) <> CONVERT_TZ(t, '+00:00', @@GLOBAL.time_zone) LIMIT 1";
+/// The query has a row if the session's clock differs from the server's, now or in another season.
+fn is_other_zone() -> String {
+    let differs = [0, 4, 8].map(|months| {
+        let local = |zone| {
+            format!("CONVERT_TZ(UTC_TIMESTAMP() - INTERVAL {months} MONTH, '+00:00', @@{zone})")
+        };
+        format!("{} <> {}", local("time_zone"), local("GLOBAL.time_zone"))
+    });
+    format!("SELECT 1 FROM DUAL WHERE {} LIMIT 1", differs.join(" OR "))
+}
 
 fn own_zone(state: &State) -> Option<(&[u8], Revision)> {
     let zone = state.common.settings.get(&b"time_zone"[..])?;
@@ -57,7 +63,7 @@ pub async fn check(executor: &mut Executor<'_>, keyspace: &str) -> Result<(), Fa
     let table = table_with_local_times(&inspector).await?;
     if let Some(table) = table
         && !executor
-            .result_of(&executor.here(IS_OTHER_ZONE.to_owned()))
+            .result_of(&executor.here(is_other_zone()))
             .await?
             .rows
             .is_empty()

@@ -118,6 +118,11 @@ pub struct Metrics {
     pub plans_made: Counter,
     atomic_commits: Family<CommitLabels, Counter>,
     pub deadlocks: Counter,
+    pub snapshot_checks: Counter,
+    pub snapshot_retries: Counter,
+    pub snapshot_gates: Counter,
+    pub snapshot_failures: Counter,
+    pub torn_commits: Counter,
     pub audit_lines_dropped: Counter,
     /// The errors that the cluster has caused, by the current database of the session. For the console, not for Prometheus.
     failures: Arc<Mutex<BTreeMap<String, u64>>>,
@@ -159,6 +164,11 @@ impl Default for Metrics {
             plans_made: Counter::default(),
             atomic_commits,
             deadlocks: Counter::default(),
+            snapshot_checks: Counter::default(),
+            snapshot_retries: Counter::default(),
+            snapshot_gates: Counter::default(),
+            snapshot_failures: Counter::default(),
+            torn_commits: Counter::default(),
             audit_lines_dropped: Counter::default(),
             failures: Arc::default(),
             started: Instant::now(),
@@ -287,6 +297,35 @@ impl Metrics {
             "Transactions that were rolled back to end a deadlock that no single server sees",
             self.deadlocks.clone(),
         );
+        for (name, help, counter) in [
+            (
+                "snapshot_checks",
+                "Times that a read checked its snapshots of several replica sets",
+                &self.snapshot_checks,
+            ),
+            (
+                "snapshot_retries",
+                "Times that such snapshots were opened again, because they had different commits",
+                &self.snapshot_retries,
+            ),
+            (
+                "snapshot_gates",
+                "Times that a read stopped atomic commits to open its snapshots",
+                &self.snapshot_gates,
+            ),
+            (
+                "snapshot_failures",
+                "Checks of snapshots that ended in an error, or in the repetition of a statement",
+                &self.snapshot_failures,
+            ),
+            (
+                "torn_commits",
+                "Times that two replica sets were found not to have the same atomic commits for good",
+                &self.torn_commits,
+            ),
+        ] {
+            registry.register(name, help, counter.clone());
+        }
     }
 
     pub fn count_commit(&self, outcome: CommitOutcome) {

@@ -372,6 +372,7 @@ pub(super) fn execution_of(statement: &Prepared, id: u32, flags: u8) -> Request 
     request.untracked = statement.untracked;
     request.visibility = statement.visibility;
     request.may_write = statement.may_write;
+    request.reads_snapshot = statement.reads_snapshot;
     request.ends_transaction = statement.ends_transaction;
     request.only_ends = statement.ends_transaction.is_some();
     request.digest = statement.digest;
@@ -390,6 +391,7 @@ fn analysed(prepare_wire: &[u8], lex: LexOptions, analysis: Analysis) -> Prepare
         untracked: analysis.untracked,
         visibility: analysis.visibility,
         may_write: analysis.may_write,
+        reads_snapshot: analysis.reads_snapshot,
         schemas: analysis.schemas,
         ends_transaction: analysis.ends_transaction,
         ..Prepared::new(prepare_wire, lex)

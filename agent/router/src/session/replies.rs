@@ -2,9 +2,9 @@
 
 use std::io;
 
+use vt_wire::error_code;
 use vt_wire::reader::put_lenenc_bytes;
 use vt_wire::response::{OkPacket, put_rows_end};
-use vt_wire::{ServerStatus, error_code};
 
 use super::switches::explained_by_switch;
 use super::{End, Session};
@@ -93,11 +93,7 @@ impl Session {
 
     pub(super) async fn end_rows(&mut self, warnings: u16, sequence: u8) -> Handled {
         let (state, mut end) = (&self.state, Vec::new());
-        let mut status = state.status;
-        if self.transaction.is_implicit() {
-            status = status
-                .without(ServerStatus::IN_TRANSACTION.with(ServerStatus::IN_TRANSACTION_READONLY));
-        }
+        let status = self.transaction.status_for_client(state);
         put_rows_end(&mut end, status, warnings, state.common.capabilities);
         Ok(self.client.send(&end, sequence).await?)
     }

@@ -145,11 +145,14 @@ impl ShortPath {
             return Poll::Ready(Err(Handover::Waiting));
         };
         let state = &mut session.state;
-        // Only the full path fills in a span.
-        let lease = match request.span {
-            None => at_once::acquire(&session.worker, state, request),
-            Some(_) => None,
-        };
+        // Only the full path fills in a span, and checks snapshots.
+        let is_simple = request.span.is_none()
+            && session
+                .transaction
+                .may_read_at_once(&session.worker, state, request);
+        let lease = is_simple
+            .then(|| at_once::acquire(&session.worker, state, request))
+            .flatten();
         let Some(mut lease) = lease else {
             return Poll::Ready(Err(self.hand_over(None)));
         };

@@ -33,6 +33,7 @@ pub fn new_worker(
         shunned: Default::default(),
         strangers: Default::default(),
         catalog: CatalogCache::new(Arc::clone(&shared.ddl_count)),
+        habits: Default::default(),
         statements: Default::default(),
         side: None,
     }

@@ -41,6 +41,8 @@ pub struct CommonState {
     pub may_replan: bool,
     /// The transaction or statement used shards being moved, so the move waits for it. Shared by its connections.
     pub uses_moving_shards: Rc<Cell<bool>>,
+    /// The replicas did not have the same commits, so this transaction reads at the primaries.
+    pub prefers_primaries: bool,
     /// The session's writes, which its later reads must see.
     pub written: Writes,
 }

@@ -25,6 +25,8 @@ pub struct Variables {
     pub transaction_mode: Option<Mode>,
     /// 1: a session that has chosen a shard may insert there.
     pub targeted_writes: Option<u64>,
+    /// `vitrail_snapshot` is `off`: the session prefers a torn read to a wait or a retry.
+    pub tears_reads: bool,
     /// One of [`WORKLOADS`]. In Vitess it selects streaming; Vitrail always streams results.
     pub workload: Option<&'static str>,
     /// How the session's ALTER TABLE runs. If `None`, the keyspace's setting applies.
@@ -108,13 +110,14 @@ const READ_WAIT: &str = "vitrail_read_wait_ms";
 /// The same maximum as for MySQL's `max_execution_time`.
 const QUERY_TIMEOUT_MS_MAX: u64 = u32::MAX as u64;
 const WORKLOADS: [&str; 3] = ["OLTP", "OLAP", "DBA"];
-const NAMES: [(&str, Variable); 8] = [
+const NAMES: [(&str, Variable); 9] = [
     (REPLICA_LAG, Variable::ReplicaLag),
     (READ_WAIT, Variable::ReadWait),
     ("query_timeout", Variable::QueryTimeout),
     ("vitrail_no_scatter", Variable::NoScatter),
     ("transaction_mode", Variable::TransactionMode),
     ("vitrail_targeted_writes", Variable::TargetedWrites),
+    ("vitrail_snapshot", Variable::Snapshot),
     ("workload", Variable::Workload),
     ("ddl_strategy", Variable::DdlStrategy),
 ];
@@ -147,6 +150,15 @@ impl Variables {
             Some(Variable::QueryTimeout) => (&mut self.query_timeout_ms, QUERY_TIMEOUT_MS_MAX),
             Some(Variable::NoScatter) => (&mut self.no_scatter, 1),
             Some(Variable::TargetedWrites) => (&mut self.targeted_writes, 1),
+            Some(Variable::Snapshot) => {
+                let choices = "'strict' or 'off'";
+                self.tears_reads = match &unquote(value).to_ascii_lowercase()[..] {
+                    b"off" => true,
+                    b"strict" | b"default" => false,
+                    _ => return Err(RouterError::WrongChoice { name, choices }),
+                };
+                return Ok(());
+            }
             Some(Variable::Workload) => {
                 let choices = "'oltp', 'olap' or 'dba'";
                 let value = unquote(value).to_ascii_uppercase();
@@ -218,6 +230,9 @@ impl Variables {
             Variable::QueryTimeout => self.query_timeout_ms.unwrap_or(0),
             Variable::NoScatter => self.no_scatter(defaults).into(),
             Variable::TargetedWrites => self.targeted_writes.unwrap_or(0),
+            Variable::Snapshot => {
+                return if self.tears_reads { "off" } else { "strict" }.to_owned();
+            }
             Variable::Workload => return self.workload.unwrap_or(WORKLOADS[0]).to_owned(),
             Variable::DdlStrategy => {
                 return self.ddl_strategy.map(DdlStrategy::text).unwrap_or_default();
@@ -243,6 +258,7 @@ pub enum Variable {
     NoScatter,
     TransactionMode,
     TargetedWrites,
+    Snapshot,
     Workload,
     DdlStrategy,
 }

@@ -4,6 +4,7 @@
 
 use bytes::Bytes;
 use vt_proto::atomic_commit::{DECISIONS, SCHEMA};
+use vt_proto::commit_marks::COMMIT_MARKS;
 use vt_proto::gtid::{GtidSet, GtidSource};
 use vt_proto::row_moves::ROW_MOVES;
 use vt_proto::user::User;
@@ -240,7 +241,7 @@ impl Feed {
     fn is_of_internal_row(&mut self, found: &Event<'_>, event: &[u8]) -> bool {
         if let Event::Table { schema, table } = found {
             self.is_at_internal = *schema == SCHEMA.as_bytes()
-                && [DECISIONS, ROW_MOVES]
+                && [DECISIONS, ROW_MOVES, COMMIT_MARKS]
                     .iter()
                     .any(|it| it.as_bytes() == *table);
         }

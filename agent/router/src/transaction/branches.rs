@@ -64,7 +64,8 @@ impl Transaction {
 
     /// The commit id of the open branches, or else a new one. An id is never used for a second commit.
     pub(super) fn commit_id(&self) -> CommitId {
-        let open = self.others.iter().filter(|it| it.state.is_in_transaction());
+        let all = self.others.iter().chain(&self.view.standby);
+        let open = all.filter(|it| it.state.is_in_transaction());
         let known = open.filter_map(|it| it.state.xid()).next();
         known.map_or_else(
             || {

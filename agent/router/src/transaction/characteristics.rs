@@ -10,7 +10,7 @@ use crate::pool::settings::Settings;
 pub(super) const ISOLATION: &[u8] = b"transaction_isolation";
 pub(super) const READ_ONLY: &[u8] = b"transaction_read_only";
 
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(super) struct Characteristics {
     /// The client's SET TRANSACTION statements, oldest first. No two set the same characteristics.
     chosen: Vec<Vec<u8>>,

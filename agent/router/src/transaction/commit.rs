@@ -10,7 +10,7 @@ use vt_wire::error_code::SYNTAX_ERROR;
 use vt_wire::scanner::Summary;
 
 use super::branches::{commit_alone, end, rows_of_step, step};
-use super::parallel::finish;
+use super::together::finish;
 use super::two_phases::Plan;
 use super::{COMMIT, ROLLBACK, Transaction, first_name};
 use crate::backend::sink::Sink;
@@ -167,8 +167,15 @@ impl Transaction {
                 return Err(CommitError::Unsupported(sets.0, sets.1).into());
             }
         };
+        let first = own
+            .lease
+            .as_ref()
+            .filter(|_| own.has_written)
+            .map(|it| it.place.replica_set.clone());
         let plan = Plan {
             id: self.commit_id(),
+            writers: Vec::from_iter(prepared_at.iter().cloned().chain(first)),
+            mark: rand::random(),
             rounds,
             prepared_at,
         };

@@ -1,14 +1,16 @@
-//! Opens the snapshots of all participants at a moment when no atomic commit is half done. It blocks those commits
-//! meanwhile, by locking the gate row of each replica set with the router's own account.
+//! Stops the atomic commits between some replica sets, and waits for those that are half done. It locks the gate row of each
+//! replica set with the router's own account.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
+use vt_agent_core::snapshots::Pair;
 use vt_proto::atomic_commit::{GATE, SCHEMA, Xid};
+use vt_proto::commit_marks;
 
-use super::Transaction;
-use super::branches::{open_snapshot, rows_of_step, run_step};
+use super::branches::{rows_of_step, run_step};
+use super::sums::Reading;
 use crate::backend::own_account::OwnAccount;
 use crate::backend::{Target, Worker, internal, settle};
 use crate::error::{CommitError, LOCK_WAIT_TIMEOUT, RouterError};
@@ -20,61 +22,81 @@ const WAIT_MAX: Duration = Duration::from_secs(2);
 const SILENCE_SECONDS_MAX: u64 = 5;
 const PAUSE: Duration = Duration::from_millis(1);
 
-impl Transaction {
-    /// Opens consistent snapshots. The transaction must have begun at all `targets`, and have read nothing yet.
-    pub async fn open_snapshots(
-        &mut self,
-        worker: &Worker,
-        own: &mut State,
-        mut targets: Vec<Target>,
-    ) -> Result<(), RouterError> {
-        // Block commits only on primaries: replicas apply a commit's parts at their own pace, regardless of locks.
-        targets.retain(|_| own.lease.as_ref().is_some_and(|it| it.place.is_primary()));
+/// Call [`Gate::release`] in the end, whatever has failed.
+pub struct Gate {
+    /// In the order of their names, in which commits lock them too.
+    targets: Vec<Target>,
+    states: Vec<State>,
+}
+
+impl Gate {
+    pub fn new(worker: &Worker, own: &State, mut targets: Vec<Target>) -> Self {
         targets.sort_by(|one, other| one.replica_set.cmp(&other.replica_set));
-        let mut gates = Vec::from_iter(targets.iter().map(|_| gate(worker, own)));
-        let side = worker.side();
-        let done = self.open_behind(worker, own, &targets, &mut gates).await;
-        gates.iter_mut().for_each(|it| settle::release(side, it));
-        self.start.note_snapshot();
-        done
+        let states = Vec::from_iter(targets.iter().map(|_| gate(worker, own)));
+        Self { targets, states }
     }
 
-    async fn open_behind(
-        &mut self,
-        worker: &Worker,
-        own: &mut State,
-        targets: &[Target],
-        gates: &mut [State],
-    ) -> Result<(), RouterError> {
+    pub async fn close(&mut self, worker: &Worker) -> Result<(), RouterError> {
         let side = worker.side();
+        worker.metrics.snapshot_gates.inc();
         // Get all connections before the first lock, because that may wait for the pool or for a primary.
-        for (gate, target) in gates.iter_mut().zip(targets) {
+        for (gate, target) in self.states.iter_mut().zip(&self.targets) {
             let begun = internal::run_at(side, gate, b"START TRANSACTION", Some(target.clone()));
             begun.await.map_err(internal::error_of)?;
             // Pin the connection, so that it is reset afterwards and does not time out in the pool.
             gate.pins.state = true;
         }
         let lock = format!("SELECT 1 FROM {SCHEMA}.{GATE} WHERE id = 1 FOR UPDATE");
-        for (gate, target) in gates.iter_mut().zip(targets) {
+        for (gate, target) in self.states.iter_mut().zip(&self.targets) {
             match run_step(side, gate, &lock).await {
                 Err(error) if error.code() == LOCK_WAIT_TIMEOUT => return Err(blocked(target)),
                 locked => drop(locked?),
             }
         }
-        for (gate, target) in gates.iter_mut().zip(targets) {
+        for (gate, target) in self.states.iter_mut().zip(&self.targets) {
             wait_for_branches(side, gate, target).await?;
         }
-        let others = self.others.iter_mut().map(|it| &mut it.state);
-        for state in [own]
-            .into_iter()
-            .chain(others)
-            .filter(|it| it.is_in_transaction())
-        {
-            run_step(worker, state, &open_snapshot()).await?;
+        Ok(())
+    }
+
+    /// The differences that remain while no commit is under way: a part of one is lost for good. They are corrected when the
+    /// gate opens, or every later reader would have to close it.
+    pub async fn lasting_differences(
+        &mut self,
+        worker: &Worker,
+    ) -> Result<BTreeMap<Pair, u64>, RouterError> {
+        let side = worker.side();
+        let reading = Reading::of(side, &mut self.states, &self.targets).await;
+        let differences = reading
+            .map_err(internal::error_of)?
+            .sums
+            .differences(|_| true);
+        // Only then is it sure that they were read behind the gate.
+        self.run_everywhere(worker, "DO 0").await?;
+        for ((one, other), marks) in &differences {
+            tracing::error!(%one, %other, "these replica sets do not have the same atomic commits, as after a restore of one or a loss that was accepted");
+            worker.metrics.torn_commits.inc();
+            let mut gates = self.states.iter_mut().zip(&self.targets);
+            if let Some((gate, _)) = gates.find(|it| *it.1.replica_set == *one) {
+                run_step(
+                    side,
+                    gate,
+                    &commit_marks::add(one, [other].into_iter(), *marks),
+                )
+                .await?;
+            }
         }
-        // A successful ROLLBACK proves that the lock was held throughout. The server must also still be the primary.
-        for gate in gates {
-            run_step(side, gate, "ROLLBACK").await?;
+        Ok(differences)
+    }
+
+    /// Succeeds only if the gate was closed throughout.
+    pub async fn open(&mut self, worker: &Worker) -> Result<(), RouterError> {
+        self.run_everywhere(worker, super::COMMIT).await
+    }
+
+    async fn run_everywhere(&mut self, worker: &Worker, sql: &str) -> Result<(), RouterError> {
+        for gate in &mut self.states {
+            run_step(worker.side(), gate, sql).await?;
             let place = gate.lease.as_ref().map(|it| &it.place);
             if let Some(place) = place.filter(|it| it.is_replaced(&worker.topology.load())) {
                 let replica_set = place.replica_set.to_string();
@@ -82,6 +104,12 @@ impl Transaction {
             }
         }
         Ok(())
+    }
+
+    pub fn release(mut self, worker: &Worker) {
+        for gate in &mut self.states {
+            settle::release(worker.side(), gate);
+        }
     }
 }
 

@@ -119,7 +119,7 @@ impl Transaction {
         if own.is_in_transaction() {
             beginning.statements.push(b"START TRANSACTION".to_vec());
         }
-        let result = match join(worker, &mut holder, request, &beginning).await {
+        let result = match join(worker, &mut holder, request.target.as_ref(), &beginning).await {
             Ok(()) => single::run(worker, &mut holder, sink, request).await,
             Err(failure) => Err(failure),
         };

@@ -2,16 +2,15 @@
 //! to its end, so that the connections and an open transaction survive.
 
 use std::cell::{Cell, RefCell};
-use std::pin::Pin;
 use std::sync::Arc;
-use std::task::Poll;
 use std::time::Instant;
 
 use vt_sql::Traits;
 use vt_wire::error_code;
 
-use super::Transaction;
 use super::participants::{Joining, join, lend};
+use super::together::finish;
+use super::{Opening, Transaction};
 use crate::backend::diagnostics::{Diagnostics, conditions};
 use crate::backend::sink::Sink;
 use crate::backend::streams::{Feed, Streams};
@@ -52,6 +51,7 @@ impl Transaction {
         if let Some(first) = requests.first().filter(|_| self.is_unused(own)) {
             Box::pin(self.move_unused(worker, own, first)).await?;
         }
+        Opening::before(self, worker, own, &requests).await?;
         // Locking reads run in a fixed order, because no server could detect a deadlock that spans two servers.
         let locks = requests
             .iter()
@@ -171,7 +171,7 @@ impl Run<'_> {
         feed: &mut Feed,
     ) -> Result<(), Failure> {
         self.worker.metrics.count_query(QueryKind::read);
-        join(self.worker, state, request, joining).await?;
+        join(self.worker, state, request.target.as_ref(), joining).await?;
         let started = Instant::now();
         let summary = single::run(self.worker, state, &mut Sink::Stream(feed), request).await?;
         self.worker.metrics.own.observe_latency(started.elapsed());
@@ -216,23 +216,6 @@ fn code(failure: &Failure) -> Option<u16> {
         Failure::Answer(error) | Failure::AnswerAfterPart(error, _) => Some(error.code()),
         Failure::Client(_) => None,
     }
-}
-
-/// Runs all futures to completion: one after the other if `in_turn`, or else concurrently.
-pub async fn finish<F: Future<Output = ()>>(mut all: Vec<Pin<Box<F>>>, in_turn: bool) {
-    std::future::poll_fn(|context| {
-        let mut waits = false;
-        all.retain_mut(|it| {
-            waits = (waits && in_turn) || it.as_mut().poll(context).is_pending();
-            waits
-        });
-        if all.is_empty() {
-            Poll::Ready(())
-        } else {
-            Poll::Pending
-        }
-    })
-    .await;
 }
 
 /// Waits for more rows. Fails if the client disconnects.

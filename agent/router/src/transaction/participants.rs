@@ -16,9 +16,9 @@ use vt_wire::scanner::Summary;
 use super::Transaction;
 use super::branches::commit_alone;
 use super::branches::run_step;
-use super::parallel::finish;
 use super::pending::Effect;
 use super::savepoints::ON_JOINING;
+use super::together::finish;
 use crate::backend::own_account::WITHOUT_INTERNAL_TABLE;
 use crate::backend::sink::Sink;
 use crate::backend::{Failure, PreparedUse, Request, Target, Worker, internal, settle, single};
@@ -42,6 +42,15 @@ pub(super) struct Joining {
     joined: Option<Joined>,
     /// The statements begin no transaction. They only pass on a SET TRANSACTION, for one statement under autocommit.
     is_for_one_statement: bool,
+}
+
+impl Joining {
+    pub fn of(statements: Vec<Vec<u8>>) -> Self {
+        Self {
+            statements,
+            ..Self::default()
+        }
+    }
 }
 
 pub(super) struct Participant {
@@ -85,6 +94,27 @@ impl Transaction {
     /// The index of the participant for `target`. Adds one if that replica set has none.
     pub(super) fn participant_at(&mut self, own: &State, target: &Target) -> usize {
         let is_side_connection = self.uses_side_connection(own);
+        let waiting = self
+            .view
+            .standby
+            .iter()
+            .position(|it| it.replica_set == target.replica_set);
+        if let Some(at) = waiting.filter(|_| !is_side_connection) {
+            let mut participant = self.view.standby.swap_remove(at);
+            if let Some(lease) = participant
+                .state
+                .lease
+                .as_mut()
+                .filter(|_| self.has_savepoints())
+            {
+                lease
+                    .connection
+                    .deferred
+                    .statements
+                    .extend(ON_JOINING.map(<[u8]>::to_vec));
+            }
+            self.others.push(participant);
+        }
         let reads_uncommitted = is_side_connection && self.lookups == Lookups::Uncommitted;
         let is_it = |it: &Participant| {
             it.replica_set == target.replica_set
@@ -212,7 +242,7 @@ impl Transaction {
         };
         let state = &mut self.others[index].state;
         lend(own, state, request);
-        let result = match join(worker, state, request, &joining).await {
+        let result = match join(worker, state, request.target.as_ref(), &joining).await {
             Ok(()) => single::run(worker, state, sink, request).await,
             Err(failure) => Err(failure),
         };
@@ -333,19 +363,20 @@ pub(super) fn lend(own: &mut State, other: &mut State, request: &Request) {
     other.statements.extend(statement);
 }
 
-/// Begins the transaction, with the `joining` statements, on the request's server unless one is open there.
+/// Begins the transaction, with the `joining` statements, at `target` unless one is open there.
 pub(super) async fn join(
     worker: &Worker,
     state: &mut State,
-    request: &Request,
+    target: Option<&Target>,
     joining: &Joining,
 ) -> Result<(), Failure> {
     if state.is_in_transaction() {
         return Ok(());
     }
-    (state.has_written, state.joined) = (false, joining.joined.clone().map(Box::new));
+    (state.has_written, state.has_locked) = (false, false);
+    state.joined = joining.joined.clone().map(Box::new);
     for sql in &joining.statements {
-        let mut begin = internal::beginning(sql, state, request.target.as_ref())?;
+        let mut begin = internal::beginning(sql, state, target)?;
         begin.may_wait = !joining.is_for_one_statement;
         internal::run(worker, state, &mut begin).await?;
     }

@@ -78,6 +78,7 @@ impl Transaction {
             && self.start.is_before_all(&name.name_of(sql))
         {
             self.roll_back_others(worker, None).await;
+            self.end_view(worker, own);
         }
         for mut participant in std::mem::take(&mut self.others) {
             let state = &mut participant.state;

@@ -9,10 +9,13 @@ use vt_proto::ids::ReplicaSetName;
 use vt_sql::{Kind, Traits, classify};
 
 use super::Transaction;
+use vt_wire::ServerStatus;
+
 use super::branches::{literal, open_snapshot};
+use super::characteristics::Characteristics;
 use crate::backend::route::{find_set, needs_keyspace};
 use crate::backend::{Failure, Request, Target, Worker, internal, settle};
-use crate::state::State;
+use crate::state::{Broken, State, Xa};
 
 /// A transaction with more savepoints is not moved.
 const SAVEPOINTS_MAX: usize = 32;
@@ -109,7 +112,70 @@ pub struct Restart {
     target: Option<Target>,
 }
 
+/// A READ COMMITTED transaction that has locked nothing, and so loses nothing if it ends and begins again.
+pub(super) struct Suspended {
+    restart: Restart,
+    characteristics: Characteristics,
+    status: ServerStatus,
+}
+
 impl Transaction {
+    /// Ends the client's transaction until [`Self::resume`], if it has no snapshot and holds nothing. False if it does.
+    pub async fn suspend(&mut self, worker: &Worker, own: &mut State) -> bool {
+        let holds = |it: &State| it.has_written || it.has_locked;
+        if self.start.has_savepoints
+            || own.pins.has_table_locks
+            || own.pins.xa != Xa::None
+            || holds(own)
+            || self.others.iter().any(|it| holds(&it.state))
+        {
+            return false;
+        }
+        let statements = if own.is_in_transaction() {
+            self.beginning(own)
+        } else {
+            Vec::new()
+        };
+        let suspended = Suspended {
+            restart: Restart {
+                statements,
+                target: own.lease_target(),
+            },
+            characteristics: self.characteristics.clone(),
+            status: own.status,
+        };
+        self.roll_back_others(worker, Some(own)).await;
+        self.suspended = Some(Box::new(suspended));
+        true
+    }
+
+    pub async fn resume(&mut self, worker: &Worker, own: &mut State) {
+        let Some(suspended) = self.suspended.take() else {
+            return;
+        };
+        self.characteristics = suspended.characteristics;
+        if self
+            .begin_again(worker, own, &suspended.restart)
+            .await
+            .is_err()
+        {
+            let replica_set = super::first_name(own);
+            self.abort(worker, own, Broken::Replaced { replica_set });
+        }
+    }
+
+    /// The status that the client is to see, who knows nothing of the router's own transactions.
+    #[must_use]
+    pub fn status_for_client(&self, own: &State) -> ServerStatus {
+        match &self.suspended {
+            Some(suspended) => suspended.status,
+            None if self.is_implicit => own
+                .status
+                .without(ServerStatus::IN_TRANSACTION.with(ServerStatus::IN_TRANSACTION_READONLY)),
+            None => own.status,
+        }
+    }
+
     /// The statements that bring a transaction that has used no keyspace to where it is.
     fn beginning_again(&self, own: &State) -> Vec<Vec<u8>> {
         let savepoints = self.start.savepoints.iter().map(|it| it.1.clone());
@@ -197,7 +263,8 @@ impl Transaction {
             .lease
             .as_ref()
             .is_some_and(|it| it.place.replica_set == *set);
-        let mut others = self.others.iter().filter(|it| it.state.is_in_transaction());
+        let others = self.others.iter().chain(&self.view.standby);
+        let mut others = others.filter(|it| it.state.is_in_transaction());
         self.start.has_snapshot
             || is_own_there && self.may_have_snapshot(own)
             || others.any(|it| *it.replica_set == *set)
@@ -207,11 +274,12 @@ impl Transaction {
     pub fn note_start(
         &mut self,
         worker: &Worker,
-        own: &State,
+        own: &mut State,
         request: &Request,
         was_unused: bool,
         is_done: bool,
     ) {
+        self.tend_view(worker, own);
         if !own.is_in_transaction() {
             if self.start.has_snapshot
                 || self.start.unused_at.is_some()

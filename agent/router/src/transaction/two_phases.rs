@@ -7,6 +7,7 @@ use std::time::Instant;
 
 use vt_agent_core::atomic_commit::{Action, CLEANING_MS, FailureOutcome, Round, after_failure};
 use vt_proto::atomic_commit::{CommitId, GATE, SCHEMA, Xid};
+use vt_proto::commit_marks;
 use vt_proto::ids::ReplicaSetName;
 use vt_sql::Traits;
 use vt_wire::ServerStatus;
@@ -16,9 +17,9 @@ use vt_wire::scanner::Summary;
 
 use super::branches::{commit_alone, end, literal, run_step, step};
 use super::commit::can_commit;
-use super::parallel::finish;
+use super::together::finish;
 use super::{Transaction, first_name};
-use crate::backend::own_account::OwnAccount;
+use crate::backend::own_account::{OwnAccount, WITHOUT_INTERNAL_TABLE};
 use crate::backend::{Failure, Request, Target, Worker, internal, settle};
 use crate::error::{CommitError, RouterError};
 use crate::observe::metrics::CommitOutcome;
@@ -34,6 +35,9 @@ pub(super) struct Plan {
     pub id: CommitId,
     pub rounds: Vec<Round>,
     pub prepared_at: Vec<ReplicaSetName>,
+    pub writers: Vec<ReplicaSetName>,
+    /// It is not derived from the id, which is a secret.
+    pub mark: u64,
 }
 
 impl Transaction {
@@ -178,6 +182,9 @@ async fn act(
     let lost = RouterError::TransactionLost {
         replica_set: first_name(state),
     };
+    if matches!(action, Action::WriteDecision | Action::EndWithReceipt) {
+        write_mark(worker, state, plan).await?;
+    }
     match (action, state.xid().cloned()) {
         (Action::LockGate, _) => {
             let sql = format!("SELECT 1 FROM {SCHEMA}.{GATE} WHERE id = 1 LIMIT 1 FOR SHARE");
@@ -204,6 +211,19 @@ async fn act(
         // This participant has only read, so its failure does not affect the transaction.
         (Action::Finish, _) => commit_alone(worker, state).await.or(Ok(())),
         (Action::Prepare | Action::Decide, _) => Err(lost),
+    }
+}
+
+/// Lets readers tell whether their snapshots of two writers both have this commit.
+async fn write_mark(worker: &Worker, state: &mut State, plan: &Plan) -> Result<(), RouterError> {
+    let own = state.lease.as_ref().map(|it| &it.place.replica_set);
+    let Some(own) = own.filter(|it| plan.writers.contains(it)) else {
+        return Ok(());
+    };
+    let sql = commit_marks::add(own, plan.writers.iter().filter(|it| *it != own), plan.mark);
+    match run_step(worker, state, &sql).await {
+        Err(error) if !WITHOUT_INTERNAL_TABLE.contains(&error.code()) => Err(error),
+        _ => Ok(()),
     }
 }
 

@@ -34,6 +34,8 @@ fn privileges_are_granted_first_and_revoked_last() {
             "GRANT SELECT, SHOW VIEW ON `shop`.* TO 'o\\'hara'@'%'",
             "GRANT CREATE, SELECT ON `vitrail`.`commit_gate` TO 'o\\'hara'@'%'",
             "REVOKE CREATE ON `vitrail`.`commit_gate` FROM 'o\\'hara'@'%'",
+            "GRANT CREATE, SELECT ON `vitrail`.`commit_marks` TO 'o\\'hara'@'%'",
+            "REVOKE CREATE ON `vitrail`.`commit_marks` FROM 'o\\'hara'@'%'",
             "GRANT CREATE, SELECT ON `vitrail`.`layouts` TO 'o\\'hara'@'%'",
             "REVOKE CREATE ON `vitrail`.`layouts` FROM 'o\\'hara'@'%'",
         ]

@@ -14,6 +14,7 @@ use super::{
 pub struct Transfer {
     pub id: CommitId,
     pub writers: Vec<usize>,
+    pub mark: u64,
     /// The outcome that the client received. `None`: the commit is in progress.
     pub told: Option<FailureOutcome>,
     places: Vec<SetEpoch>,
@@ -46,6 +47,7 @@ impl Transfer {
         Self {
             id,
             writers,
+            mark: shared.rng.random(),
             told: None,
             places: sets.iter().map(|it| shared.primary(*it)).collect(),
             rounds,

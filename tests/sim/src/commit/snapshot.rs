@@ -1,13 +1,15 @@
-//! A router that opens a consistent snapshot of two or three replica sets.
+//! A router that reads two or three replica sets: it checks its snapshots, and stops commits if they keep differing.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use rand::RngExt;
+use vt_agent_core::snapshots::{Reader, Servers, Step, Sums};
 use vt_proto::atomic_commit::CommitId;
 
 use super::{
     Sabotage,
-    server::{SETS, SetEpoch, Shared},
+    router::Transfer,
+    server::{SETS, SetEpoch, Shared, name},
 };
 
 const WAIT_MS_MAX: u64 = 2_000;
@@ -18,6 +20,7 @@ pub type Contents = BTreeMap<usize, BTreeSet<CommitId>>;
 pub struct SnapshotReader {
     places: Vec<SetEpoch>,
     since_ms: u64,
+    reader: Reader,
     locked: usize,
     settled: usize,
     awaited: Option<BTreeSet<CommitId>>,
@@ -33,6 +36,12 @@ impl SnapshotReader {
                 .map(|it| shared.primary(it))
                 .collect(),
             since_ms: shared.now_ms,
+            reader: Reader {
+                differed: 0,
+                joins_late: false,
+                can_reopen: shared.rng.random_bool(0.7),
+                servers: Servers::Primaries,
+            },
             locked: 0,
             settled: 0,
             awaited: None,
@@ -40,8 +49,32 @@ impl SnapshotReader {
         }
     }
 
+    fn differs(&self, transfers: &[Transfer]) -> bool {
+        let mut sums = Sums::default();
+        for (set, rows) in &self.contents {
+            for transfer in transfers.iter().filter(|it| rows.contains(&it.id)) {
+                for peer in transfer.writers.iter().filter(|it| *it != set) {
+                    sums.add(&name(*set), name(*peer), transfer.mark);
+                }
+            }
+        }
+        !sums
+            .differences(|it| self.contents.keys().any(|set| name(*set) == *it))
+            .is_empty()
+    }
+
     /// Advances the reader. Once it has ended, returns the contents that it saw, which are empty if it failed.
-    pub fn step(&mut self, shared: &mut Shared) -> Option<Contents> {
+    pub fn step(&mut self, shared: &mut Shared, transfers: &[Transfer]) -> Option<Contents> {
+        let is_gated = self.reader.next() == Step::Gate;
+        if !is_gated
+            && self.contents.len() == self.places.len()
+            && shared.sabotage != Some(Sabotage::SkipsCheckOfSnapshots)
+            && self.differs(transfers)
+        {
+            self.reader.differed += 1;
+            self.contents.clear();
+            return None;
+        }
         let has_failed = shared.now_ms - self.since_ms > WAIT_MS_MAX
             || self
                 .places
@@ -59,11 +92,15 @@ impl SnapshotReader {
             });
         }
         let is_careless = shared.sabotage == Some(Sabotage::IgnoresPreparedBranches);
-        if let Some(place) = self.places.get(self.locked) {
+        if let Some(place) = self.places.get(self.locked).filter(|_| is_gated) {
             let server = shared.at(*place);
             server.is_gate_wanted = true;
             self.locked += usize::from(server.gate_holders.is_empty());
-        } else if let Some(place) = self.places.get(self.settled).filter(|_| !is_careless) {
+        } else if let Some(place) = self
+            .places
+            .get(self.settled)
+            .filter(|_| is_gated && !is_careless)
+        {
             let prepared = BTreeSet::from_iter(shared.at(*place).prepared.keys().copied());
             if self
                 .awaited

@@ -174,7 +174,7 @@ impl World {
             }
             (87, None) if is_busy => self.reader = Some(SnapshotReader::begin(shared)),
             (88.., Some(reader)) => {
-                if let Some(contents) = reader.step(shared) {
+                if let Some(contents) = reader.step(shared, &self.transfers) {
                     self.reader = None;
                     checks::whole(4, &contents, &self.transfers)?;
                 }

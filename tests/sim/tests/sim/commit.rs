@@ -40,6 +40,7 @@ fn each_injected_bug_is_detected_by_the_expected_check() {
         (Sabotage::RollsBackWhenUnsure, "1:"),
         (Sabotage::DeletesUnasked, "1:"),
         (Sabotage::IgnoresPreparedBranches, "4:"),
+        (Sabotage::SkipsCheckOfSnapshots, "4:"),
         (Sabotage::RestoresByTimeAlone, "5:"),
     ] {
         let plan = |seed| Plan::of(seed, Some(sabotage));

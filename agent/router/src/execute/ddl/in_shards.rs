@@ -14,7 +14,7 @@ use crate::backend::{Failure, Request, settle, single};
 use crate::error::RouterError;
 use crate::execute::ServerStatement;
 use crate::observe::metrics::QueryKind;
-use crate::transaction::parallel::finish;
+use crate::transaction::together::finish;
 
 /// What one shard answered.
 type Outcome = Result<(Summary, Vec<u8>), Failure>;

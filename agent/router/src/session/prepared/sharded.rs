@@ -144,7 +144,7 @@ impl Session {
             Kind::Insert | Kind::Replace | Kind::Update | Kind::Delete
         ) || Savepoint::of(&analysis.first.kind).is_some();
         let mut request = self.executor().request_in(&text, !has_no_rows)?;
-        request.digest = form.digest;
+        (request.digest, request.reads_snapshot) = (form.digest, analysis.reads_snapshot);
         let id = request.execution();
         let result = self
             .carry_out(request, form.sequence, QueryKind::execute)

@@ -149,3 +149,31 @@ fn a_stored_program_may_add_auto_increment_only_to_its_temporary_tables() {
         assert_eq!(Divergence::find(&sql, &LexOptions::default()).len(), count);
     }
 }
+
+#[test]
+fn a_shown_definition_tells_whether_it_stores_local_times() {
+    for (item, stores) in [
+        (
+            "`d` date GENERATED ALWAYS AS (cast(`at` as date)) STORED",
+            true,
+        ),
+        ("KEY `k` ((cast(`at` as date)))", true),
+        (
+            "`d` date GENERATED ALWAYS AS (cast(`at` as date)) VIRTUAL",
+            false,
+        ),
+        (
+            "`d` date GENERATED ALWAYS AS (cast(cast(`at` at time zone '+00:00' as datetime(0)) as date)) STORED",
+            false,
+        ),
+    ] {
+        let sql = format!(
+            "CREATE TABLE `t` (\n  `at` timestamp NULL DEFAULT NULL,\n  {item}\n) ENGINE=InnoDB"
+        );
+        assert_eq!(
+            Divergence::stores_local_times(sql.as_bytes()),
+            stores,
+            "{item}"
+        );
+    }
+}

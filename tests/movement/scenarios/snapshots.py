@@ -1,0 +1,138 @@
+"""Reads over several replica sets see whole transactions."""
+
+import os
+import random
+from collections import Counter
+from collections.abc import Callable
+
+import pymysql
+
+from ..bank import Bank, Tellers, require_atomic_commits, transfer
+from ..cluster import MAIN, SECOND
+from ..expect import equal, expect, fails, until
+from ..session import Session
+from ..stage import Stage, scenario
+
+TOTAL = "SELECT SUM(balance) FROM accounts"
+JOINED = "SELECT COALESCE(SUM(b.balance), 0) FROM accounts a JOIN accounts b ON b.id = 199 - a.id"
+COMMITTED = "SET transaction_isolation = 'READ-COMMITTED'"
+READS = int(os.environ.get("MOVEMENT_READS", "25"))
+
+
+def ways_to_read(bank: Bank) -> dict[str, tuple[str, tuple[str, ...], Callable[[Session], object]]]:
+    """Each with the end of its database's name, the statements that prepare its session, and the read of the total."""
+    halves = [f"{TOTAL} WHERE id IN ({', '.join(map(str, it))})" for it in bank.ids.values()]
+
+    def within(*before: str, queries: list[str]) -> Callable[[Session], object]:
+        def read(session: Session) -> object:
+            session.run("DO 0", *before)
+            total = sum(session.value(it) for it in random.sample(queries, len(queries)))
+            session.run("COMMIT")
+            return total
+
+        return read
+
+    write = "INSERT INTO visits VALUES (1) ON DUPLICATE KEY UPDATE id = id"
+    ways = {}
+    for name, setting, read in (
+        ("a sum", (), lambda it: it.value(TOTAL)),
+        ("a listing", (), lambda it: sum(it.column("SELECT balance FROM accounts"))),
+        ("a join", (), lambda it: it.value(JOINED)),
+        ("a transaction", (), within("BEGIN", queries=halves)),
+        ("without autocommit", ("SET autocommit = 0",), within(queries=halves)),
+        ("a consistent snapshot", (), within("START TRANSACTION WITH CONSISTENT SNAPSHOT", queries=halves)),
+        ("a sum at READ COMMITTED", (COMMITTED,), lambda it: it.value(TOTAL)),
+        ("a transaction at READ COMMITTED", (COMMITTED,), within("BEGIN", queries=[JOINED])),
+        ("READ COMMITTED without autocommit", (COMMITTED, "SET autocommit = 0"), within(queries=[TOTAL])),
+    ):
+        ways |= {name + role: (role, setting, read) for role in ("", "@replica")}
+    return ways | {
+        "a sum@split": ("@split", (), lambda it: it.value(TOTAL)),
+        "into a variable": ("", (), within(f"{TOTAL} INTO @total", queries=["SELECT @total"])),
+        "into a variable at READ COMMITTED": ("", (COMMITTED,), within(f"{TOTAL} INTO @total", queries=["SELECT @total"])),
+        "into a variable in a transaction": ("", (COMMITTED,), within("BEGIN", f"{TOTAL} INTO @total", queries=["SELECT @total"])),
+        "after a write": ("", (), within("BEGIN", write, queries=halves)),
+        "after a savepoint": ("", (), within("BEGIN", "SAVEPOINT s", queries=halves)),
+        "after a write at READ COMMITTED": ("", (COMMITTED,), within("BEGIN", write, queries=[TOTAL])),
+    }
+
+
+@scenario(350)
+def no_way_to_read_sees_a_part_of_a_transfer(stage: Stage) -> None:
+    require_atomic_commits(stage.cluster)
+    bank = Bank(stage)
+    stage.application(bank.keyspace).run("CREATE TABLE visits (id INT PRIMARY KEY)")
+    outcomes: Counter[tuple[str, object]] = Counter()
+    with Tellers(bank, 3) as tellers:
+        tellers.go_on()
+        careless = stage.application(bank.keyspace)
+        careless.run("SET vitrail_snapshot = 'off'")
+        until("a read without the check is torn", lambda: careless.value(TOTAL) != 0, pause=0)
+        for name, (role, setting, read) in ways_to_read(bank).items():
+            with stage.cluster.application(bank.keyspace + role) as session:
+                session.run("DO 0", *setting)
+                for _ in range(READS):
+                    try:
+                        outcomes[name, "torn" if read(session) else "whole"] += 1
+                    except pymysql.MySQLError as error:
+                        outcomes[name, error.args] += 1
+    tellers.check()
+    equal({key: count for key, count in outcomes.items() if key[1] != "whole"}, {}, "the reads that were torn or have failed")
+
+
+@scenario(351)
+def a_trusted_transaction_fails_once_if_it_reads_a_further_replica_set_too_late(stage: Stage) -> None:
+    require_atomic_commits(stage.cluster)
+    bank = Bank(stage)
+    one, other = bank.ids[MAIN][0], bank.ids[SECOND][0]
+    reader, writer, second = stage.application(bank.keyspace), stage.application(bank.keyspace), stage.admin(stage.cluster.primary(SECOND))
+    first = ("BEGIN", f"SELECT balance FROM accounts WHERE id = {one}")
+
+    def total_after_a_transfer(number: int) -> int:
+        reader.run(*first)
+        writer.run("BEGIN", *transfer(number, one, other), "COMMIT")
+        return reader.value(TOTAL)
+
+    equal(total_after_a_transfer(1), 0, "the total")
+    for _ in range(110):
+        reader.run("COMMIT", *first)
+    reader.run("COMMIT", *first)
+    equal(second.rows("SELECT trx_id FROM information_schema.innodb_trx WHERE trx_rows_modified = 0"), [], "the transactions on the other replica set")
+    reader.run("COMMIT")
+    with fails("1213", "further replica set"):
+        total_after_a_transfer(2)
+    equal(total_after_a_transfer(3), 0, "the total after the trust has ended")
+
+
+@scenario(352)
+def a_part_that_is_lost_for_good_stops_only_one_reader_and_marks_are_folded(stage: Stage) -> None:
+    require_atomic_commits(stage.cluster)
+    bank = Bank(stage)
+    admins = [stage.admin(stage.cluster.primary(it)) for it in (MAIN, SECOND)]
+    with stage.cluster.admin() as gone:
+        gone.run(f"INSERT INTO vitrail.commit_marks VALUES ('{MAIN}', '{SECOND}', CONNECTION_ID(), 12345)")
+        number = gone.value("SELECT CONNECTION_ID()")
+
+    def sums() -> set[int]:
+        return {it.value(f"SELECT BIT_XOR(mark) FROM vitrail.commit_marks WHERE own = '{own}'") for it, own in zip(admins, (MAIN, SECOND), strict=True)}
+
+    before = sums()
+    until("the row is folded", lambda: not admins[0].rows(f"SELECT 1 FROM vitrail.commit_marks WHERE connection = {number}"), pause=0.5)
+    expect(sums() == before and len(before) == 2, f"the sums were {before}, and are {sums()}")
+    equal(stage.application(bank.keyspace).value(TOTAL), 0, "the total")
+    equal(len(sums()), 1, "the number of different sums after a read")
+
+
+@scenario(353)
+def a_snapshot_that_no_statement_has_needed_may_be_lost(stage: Stage) -> None:
+    require_atomic_commits(stage.cluster)
+    bank = Bank(stage)
+    session, second = stage.application(bank.keyspace), stage.admin(stage.cluster.primary(SECOND))
+    one, other = bank.ids[MAIN][0], bank.ids[SECOND][0]
+    session.run("BEGIN", f"SELECT balance FROM accounts WHERE id = {one} FOR UPDATE", f"SELECT id FROM accounts WHERE id = {one}", "SAVEPOINT s")
+    session.run(*transfer(1, one, other), "ROLLBACK TO s", *transfer(2, one, other), "COMMIT")
+    session.run("BEGIN", f"SELECT id, balance FROM accounts WHERE id = {one}")
+    opened = "SELECT trx_mysql_thread_id FROM information_schema.innodb_trx WHERE trx_rows_modified = 0"
+    second.run(f"KILL {until('the other replica set has a snapshot', lambda: second.column(opened), pause=0.2)[0]}")
+    session.run(f"SELECT id FROM accounts WHERE id = {one}", *transfer(3, one, other), "COMMIT")
+    equal(bank.check(), {2, 3}, "the transfers")
