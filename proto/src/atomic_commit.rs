@@ -23,6 +23,14 @@ pub const DECISION_SECONDS_MAX: u64 = 30;
 /// Ends the `participants` column if each XA branch inserts a row as proof of its commit. Older versions ignore it.
 const WITH_RECEIPTS: &str = ",+receipts";
 
+/// A text for the internal tables. A session's character sets do not change this literal.
+pub(crate) fn literal(text: &str) -> String {
+    format!(
+        "x'{}'",
+        String::from_iter(text.bytes().map(|it| format!("{it:02x}")))
+    )
+}
+
 /// The cluster-wide unique id of a transaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct CommitId(pub u128);

@@ -1,7 +1,7 @@
 //! The table by which a reader tells whether its snapshots of several replica sets have the same atomic commits.
 //! `docs/internals/snapshots.md` explains it.
 
-use crate::atomic_commit::SCHEMA;
+use crate::atomic_commit::{SCHEMA, literal};
 use crate::ids::ReplicaSetName;
 
 pub const COMMIT_MARKS: &str = "commit_marks";
@@ -13,14 +13,6 @@ pub fn create_table() -> String {
     format!(
         "CREATE TABLE IF NOT EXISTS {SCHEMA}.{COMMIT_MARKS} (own VARBINARY(255) NOT NULL, peer VARBINARY(255) NOT NULL, \
          connection BIGINT UNSIGNED NOT NULL, mark BIGINT UNSIGNED NOT NULL, PRIMARY KEY (own, peer, connection)) ENGINE = InnoDB"
-    )
-}
-
-/// A session's character sets do not change this literal.
-fn literal(set: &ReplicaSetName) -> String {
-    format!(
-        "x'{}'",
-        String::from_iter(set.as_str().bytes().map(|it| format!("{it:02x}")))
     )
 }
 
@@ -40,8 +32,8 @@ pub fn add<'a>(
     combine(peers.map(|peer| {
         format!(
             "({}, {}, CONNECTION_ID(), {mark})",
-            literal(own),
-            literal(peer)
+            literal(own.as_str()),
+            literal(peer.as_str())
         )
     }))
 }
@@ -50,8 +42,8 @@ pub fn add<'a>(
 pub fn sums<'a>(own: &ReplicaSetName, peers: impl Iterator<Item = &'a ReplicaSetName>) -> String {
     format!(
         "SELECT peer, CAST(BIT_XOR(mark) AS BINARY) FROM {SCHEMA}.{COMMIT_MARKS} WHERE own = {} AND peer IN ({}) GROUP BY peer LIMIT {}",
-        literal(own),
-        Vec::from_iter(peers.map(literal)).join(", "),
+        literal(own.as_str()),
+        Vec::from_iter(peers.map(|it| literal(it.as_str()))).join(", "),
         u32::MAX
     )
 }

@@ -1,11 +1,14 @@
 //! The keys that tables have, and those that they had. The binary log names neither, and a stream that lags needs the keys
-//! of the time that it has reached. So the primary's agent notes them in a replicated table.
+//! of the time that it has reached. So the primary's agent notes them in a replicated table, as does a router before DDL.
 
 use std::collections::BTreeMap;
 
-use crate::atomic_commit::SCHEMA;
+use crate::atomic_commit::{SCHEMA, literal};
+use crate::workflow::HIDDEN_PREFIX;
 
 pub const KEY_HISTORY: &str = "key_history";
+/// The time of the server, in microseconds.
+pub const CLOCK: &str = "CAST(UNIX_TIMESTAMP(SYSDATE(6)) * 1000000 AS UNSIGNED)";
 /// The number of columns of [`Key::query`].
 const FIELDS: usize = 10;
 
@@ -14,7 +17,7 @@ pub fn create_table() -> String {
     // A key that is gone was dropped between `seen_us` and `gone_us`.
     format!(
         "CREATE TABLE IF NOT EXISTS {SCHEMA}.{KEY_HISTORY} (digest BINARY(32) NOT NULL PRIMARY KEY, keyspace VARBINARY(256) NOT NULL, \
-         definition BLOB NOT NULL, seen_us BIGINT UNSIGNED, gone_us BIGINT UNSIGNED, KEY (keyspace)) ENGINE = InnoDB"
+         definition BLOB NOT NULL, seen_us BIGINT UNSIGNED NOT NULL, gone_us BIGINT UNSIGNED, KEY (keyspace)) ENGINE = InnoDB"
     )
 }
 
@@ -47,6 +50,40 @@ pub struct Key {
 }
 
 impl Key {
+    /// A condition for [`Self::query`]. Only the unique keys of shards can pass their values on, and the log names primary keys.
+    pub const MAY_BE_NEEDED: &str = "k.constraint_name <> 'PRIMARY' AND (k.referenced_table_name IS NOT NULL OR INSTR(k.table_schema, '$'))";
+
+    /// Whether the history is to have such a key.
+    #[must_use]
+    pub fn is_needed(&self) -> bool {
+        (self.is_unique() || self.cascades())
+            && ![&self.table, &self.parent]
+                .iter()
+                .any(|it| it.starts_with(HIDDEN_PREFIX))
+    }
+
+    /// The value of its row's primary key, as SQL.
+    #[must_use]
+    pub fn digest(&self) -> String {
+        format!("UNHEX(SHA2({}, 256))", literal(&self.definition()))
+    }
+
+    /// The write that says that these keys exist now.
+    pub fn note<'a>(keys: impl IntoIterator<Item = &'a Self>) -> String {
+        let row = |it: &Self| {
+            format!(
+                "({}, {}, {}, {CLOCK})",
+                it.digest(),
+                literal(&it.home().to_lowercase()),
+                literal(&it.definition())
+            )
+        };
+        format!(
+            "INSERT INTO {SCHEMA}.{KEY_HISTORY} (digest, keyspace, definition, seen_us) VALUES {} ON DUPLICATE KEY UPDATE seen_us = {CLOCK}, gone_us = NULL",
+            Vec::from_iter(keys.into_iter().map(row)).join(", ")
+        )
+    }
+
     /// The query for [`Self::of_rows`]. `condition` is about `k`, a row of `key_column_usage`.
     #[must_use]
     pub fn query(condition: &str) -> String {

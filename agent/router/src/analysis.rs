@@ -4,13 +4,14 @@
 pub mod cache;
 pub mod prepare;
 pub mod reports;
+mod snapshot;
 
+use self::snapshot::reads_snapshot;
 use vt_planner::vitess::Target;
 use vt_sql::{
     Access, Assignment, ClientCharset, Completion, Kind, LexOptions, Plan, Scope, Show, Statement,
     Traits, Transaction, classify, statements, unquote,
 };
-use vt_sql::{cursor::Cursor, keyword::Keyword};
 
 use self::prepare::Source;
 use crate::error::RouterError;
@@ -28,7 +29,7 @@ pub struct Analysis {
     pub is_read_only: bool,
     /// Whether it may change rows in the open transaction, not counting stored functions. False for a locking read.
     pub may_write: bool,
-    /// Whether it is a plain read of tables, which opens the snapshot of a transaction.
+    /// Whether it reads a table without locks, which opens the snapshot of a transaction.
     pub reads_snapshot: bool,
     /// The privileges that the user needs.
     pub needs: Needs,
@@ -154,28 +155,6 @@ impl Analysis {
             _ => QueryKind::write,
         }
     }
-}
-
-fn reads_snapshot(statement: &Statement, sql: &[u8], options: &LexOptions) -> bool {
-    if statement.kind != Kind::Select || statement.traits.intersects(Traits::LOCKING_READ) {
-        return false;
-    }
-    // For each open parenthesis, whether it has a query. FROM also stands among the arguments of some functions.
-    let (mut blocks, mut follows_from) = (vec![false], false);
-    for item in Cursor::new(statement.span.of(sql), 0, options) {
-        let word = item.span.of(statement.span.of(sql));
-        if follows_from && !word.eq_ignore_ascii_case(b"DUAL") || item.keyword == Keyword::Table {
-            return true;
-        }
-        follows_from = item.keyword == Keyword::From && blocks.last() == Some(&true);
-        match (item.symbol, blocks.last_mut()) {
-            (b'(', _) => blocks.push(false),
-            (b')', _) => drop(blocks.pop()),
-            (_, Some(has_query)) => *has_query |= item.keyword == Keyword::Select,
-            _ => {}
-        }
-    }
-    false
 }
 
 /// Each statement with its SQL text, including any `/*! .. */` markers around it, which its span leaves out.

@@ -172,7 +172,7 @@ pub struct Request {
     pub is_read_only: bool,
     /// Whether the statement may change rows, not counting stored functions; see [`Request::writes`].
     pub may_write: bool,
-    /// Whether it is, or is a part of, a client's plain read of tables.
+    /// Whether it is, or is a part of, a client's read of a table without locks.
     pub reads_snapshot: bool,
     pub traits: Traits,
     pub untracked: Untracked,

@@ -8,6 +8,7 @@ mod differences;
 mod entries;
 mod facts;
 mod for_streams;
+mod former_keys;
 mod holders;
 mod local_times;
 mod parents;
@@ -38,6 +39,7 @@ pub use self::cascades::{QualifiedName, changed_tables, may_delete_from_several}
 use self::entries::Draft;
 pub use self::facts::Inspector;
 pub use self::for_streams::{KeysInForce, Reached, cascading_keys, spanning_keys};
+pub use self::former_keys::may_end_keys;
 pub use self::local_times::table_with_local_times;
 pub use self::renames::VschemaSteps;
 use super::Shared;

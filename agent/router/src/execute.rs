@@ -103,6 +103,8 @@ pub struct Context {
     steps: Option<Box<vexplain::SentStatements>>,
     /// The client's statement neither writes nor locks rows.
     only_reads: bool,
+    /// Set while a client's statement runs that reads some table without locks.
+    reads_snapshot: bool,
     /// Set while a client's plain read of tables runs: the keyspaces that it names.
     plain_read: Option<Vec<String>>,
     /// The inserted rows have explicit ids; see [`Request::keeps_insert_id`].

@@ -72,7 +72,7 @@ use super::observe::metrics::QueryKind;
 use super::observe::processlist::Kill;
 use super::rewrite::Rewriter;
 use super::state::{State, TransactionEnd};
-use super::transaction::{self, Transaction};
+use super::transaction::{self, Opening, Transaction};
 use super::users::Needs;
 
 /// Why a session ended. Used only for the log.
@@ -249,6 +249,14 @@ impl Session {
             let (worker, state) = (&self.worker, &mut self.state);
             worker.metrics.deadlocks.inc();
             Box::pin(self.transaction.roll_back_victim(worker, state)).await;
+        }
+        if self.transaction.has_due_snapshots() && result.is_ok() {
+            Box::pin(Opening::catch_up(
+                &mut self.transaction,
+                &self.worker,
+                &mut self.state,
+            ))
+            .await;
         }
         if self.transaction.affects_pending() {
             let (state, error) = (&mut self.state, self.client.answered_error);

@@ -173,7 +173,7 @@ pub(crate) const APP_TABLES: [(&str, &str); 7] = [
     (ROW_MOVES, "SELECT, INSERT, UPDATE"),
     (COMMIT_MARKS, "SELECT, INSERT, UPDATE"),
     (LAYOUTS, "SELECT"),
-    (KEY_HISTORY, "SELECT"),
+    (KEY_HISTORY, "SELECT, INSERT, UPDATE"),
     ("events", "SELECT"),
 ];
 

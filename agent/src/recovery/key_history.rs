@@ -5,9 +5,7 @@ use std::time::{Duration, Instant};
 
 use tokio::time::sleep;
 use vt_proto::atomic_commit::SCHEMA;
-use vt_proto::key_history::{KEY_HISTORY, Key};
-use vt_proto::workflow::HIDDEN_PREFIX;
-use vt_sql::value::hex;
+use vt_proto::key_history::{CLOCK, KEY_HISTORY, Key};
 
 use super::Recovery;
 use crate::mysqld::admin_conn::{AdminConn, AdminError};
@@ -20,7 +18,6 @@ const PERIOD_WITHOUT_DDL: Duration = Duration::from_mins(5);
 const TIME_MAX: Duration = Duration::from_mins(2);
 const KEPT: Duration = Duration::from_hours(24 * 90);
 const KEYS_PER_STATEMENT: usize = 200;
-const CLOCK: &str = "CAST(UNIX_TIMESTAMP(SYSDATE(6)) * 1000000 AS UNSIGNED)";
 
 /// When the keys were last known to be as the table has them.
 #[derive(Clone, Copy)]
@@ -91,10 +88,7 @@ async fn look(
 }
 
 async fn note_changes(conn: &mut AdminConn, seen_us: u64) -> Result<(), AdminError> {
-    // Only the unique keys of shards can pass their values on, and the log names primary keys.
-    let sql = Key::query(
-        "k.constraint_name <> 'PRIMARY' AND (k.referenced_table_name IS NOT NULL OR INSTR(k.table_schema, '$'))",
-    );
+    let sql = Key::query(Key::MAY_BE_NEEDED);
     let rows = conn.rows_within::<mysql_async::Row>(&sql, TIME_MAX).await?;
     let fields = |row: mysql_async::Row| {
         Vec::from_iter((0..row.len()).map(|at| {
@@ -103,42 +97,25 @@ async fn note_changes(conn: &mut AdminConn, seen_us: u64) -> Result<(), AdminErr
                 .unwrap_or_default()
         }))
     };
-    let is_needed = |it: &Key| {
-        (it.is_unique() || it.cascades())
-            && ![&it.table, &it.parent]
-                .iter()
-                .any(|it| it.starts_with(HIDDEN_PREFIX))
-    };
     let present = BTreeSet::from_iter(
         Key::of_rows(rows.into_iter().map(fields))
             .into_iter()
-            .filter(is_needed),
+            .filter(Key::is_needed),
     );
     let table = format!("{SCHEMA}.{KEY_HISTORY}");
     let sql = format!("SELECT definition FROM {table} WHERE gone_us IS NULL");
     let noted = conn.rows_within::<String>(&sql, TIME_MAX).await?;
     let noted = BTreeSet::from_iter(noted.iter().filter_map(|it| Key::parse(it)));
 
-    let definition = |key: &Key| format!("x'{}'", hex(key.definition().as_bytes()));
-    let digest = |key: &Key| format!("UNHEX(SHA2({}, 256))", definition(key));
     for keys in Vec::from_iter(present.difference(&noted)).chunks(KEYS_PER_STATEMENT) {
-        let row = |key: &&Key| {
-            format!(
-                "({}, x'{}', {})",
-                digest(key),
-                hex(key.home().to_lowercase().as_bytes()),
-                definition(key)
-            )
-        };
-        let rows = Vec::from_iter(keys.iter().map(row)).join(", ");
-        let sql = format!("REPLACE INTO {table} (digest, keyspace, definition) VALUES {rows}");
-        conn.execute_within(&sql, TIME_MAX).await?;
+        conn.execute_within(&Key::note(keys.iter().copied()), TIME_MAX)
+            .await?;
     }
     for keys in Vec::from_iter(noted.difference(&present)).chunks(KEYS_PER_STATEMENT) {
-        let digests = Vec::from_iter(keys.iter().map(|it| digest(it))).join(", ");
+        let digests = Vec::from_iter(keys.iter().map(|it| it.digest())).join(", ");
         for sql in [
             format!(
-                "UPDATE {table} SET seen_us = {seen_us}, gone_us = {CLOCK} WHERE digest IN ({digests})"
+                "UPDATE {table} SET seen_us = GREATEST(seen_us, {seen_us}), gone_us = {CLOCK} WHERE digest IN ({digests})"
             ),
             format!(
                 "DELETE FROM {table} WHERE gone_us + {} < {CLOCK}",

@@ -161,3 +161,8 @@ def a_stream_that_lags_behind_ddl_knows_the_keys_of_its_time(stage: Stage) -> No
     until("the keys are gone", lambda: [it.value(keys) for it in primaries] == [0, 0])
     contains(early.read(), "+without_cascades")
     equal(early.text.count(f"### DELETE FROM `{name}`.`member`"), 2, "the rows that were sent again")
+
+    early = consumer()
+    key = "ADD CONSTRAINT brief FOREIGN KEY (team) REFERENCES team (id) ON DELETE CASCADE"
+    session.run(f"ALTER TABLE note {key}", "DELETE FROM team WHERE id = 3", "ALTER TABLE note DROP FOREIGN KEY brief")
+    contains(early.read(), "+without_cascades")

@@ -136,3 +136,36 @@ def a_snapshot_that_no_statement_has_needed_may_be_lost(stage: Stage) -> None:
     second.run(f"KILL {until('the other replica set has a snapshot', lambda: second.column(opened), pause=0.2)[0]}")
     session.run(f"SELECT id FROM accounts WHERE id = {one}", *transfer(3, one, other), "COMMIT")
     equal(bank.check(), {2, 3}, "the transfers")
+
+
+@scenario(354)
+def a_read_over_replica_sets_leaves_the_session_as_on_one_server(stage: Stage) -> None:
+    require_atomic_commits(stage.cluster)
+    bank, office = Bank(stage), stage.keyspace(f"--replica-set={SECOND}")
+    (one, another, *_), other = bank.ids[MAIN], bank.ids[SECOND][0]
+    writer, count = stage.application(bank.keyspace), "SELECT COUNT(*) FROM entries"
+    session = stage.application(bank.keyspace)
+    session.run("SET autocommit = 0", "SET TRANSACTION ISOLATION LEVEL READ COMMITTED, READ ONLY")
+    for number in range(1, 4):
+        equal(session.value(count), 2 * number - 2, "the entries at READ COMMITTED")
+        writer.run("BEGIN", *transfer(number, one, other), "COMMIT")
+    with fails("1792"):
+        session.run(f"DELETE FROM entries WHERE account = {one}")
+
+    session = stage.application(bank.keyspace)
+    session.run("BEGIN", f"SELECT 1 FROM accounts a JOIN entries e ON e.account = a.id WHERE a.id = {one} FOR UPDATE OF a", "DO 0")
+    writer.run("BEGIN", *transfer(4, another, other), "COMMIT")
+    equal(session.value(count), 6, "the entries in the snapshot of a locking read")
+    session.run("COMMIT")
+
+    with Tellers(bank, 2) as tellers:
+        tellers.go_on(5)
+        for number in range(20):
+            session.run(f"SELECT SUM(balance) AS a{number} INTO @total FROM accounts")
+            equal(session.value("SELECT @total"), 0, "the total of a statement that is new to the router")
+
+    stage.application(office).run("CREATE TABLE log (id INT PRIMARY KEY)", "INSERT INTO log VALUES (1)")
+    for sql in (f"SELECT COUNT(*) INTO @n FROM {office}.log", f"SET @n = (SELECT COUNT(*) FROM {office}.log)"):
+        session = stage.application(bank.keyspace)
+        session.run(sql)
+        equal(session.value("SELECT @n"), 1, sql)

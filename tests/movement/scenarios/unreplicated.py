@@ -1,8 +1,9 @@
 """Session variables that decide what DDL stores, but are neither in the table's definition nor in the binary log."""
 
-from contextlib import nullcontext
+from contextlib import nullcontext, suppress
 from functools import partial
 
+import pymysql
 from pymysql.constants import CLIENT
 
 from ..cluster import MAIN, SECOND
@@ -206,7 +207,13 @@ def a_table_that_came_with_local_times_admits_only_writers_in_the_zone_of_the_se
     equal(session.value("SELECT COUNT(*) FROM log"), 2, "the rows that were written in the server's zone")
     session.run("COMMIT")
     stage.application(name).run("ALTER TABLE sale MODIFY day DATE AS (DATE(CAST(at AT TIME ZONE '+00:00' AS DATETIME))) STORED")
-    until("the router has seen the change", lambda: "sale" not in str(outcome_of(partial(session.run, insert))))
+
+    def can_write() -> bool:
+        with suppress(pymysql.MySQLError):
+            return session.run(insert) == 1
+        return False
+
+    until("the router has seen the change", can_write)
 
 
 @scenario(345)

@@ -96,7 +96,7 @@ mod two_sets {
         a_sharded_keyspace_behaves_as_one_database => one_database::behaves_as_one_database,
         a_sharded_keyspace_lies_on_two_replica_sets => sharding::lies_on_two_sets,
         a_sharded_keyspace_stays_right_through_a_failover => sharded_changes::stays_right,
-        no_read_sees_a_part_of_a_transaction => async |it| movement(it, &["350", "351", "353"]).await,
+        no_read_sees_a_part_of_a_transaction => async |it| movement(it, &["350", "351", "353", "354"]).await,
         no_cascade_or_stored_program_makes_a_copy_differ => async |it| movement(it, &["342", "343"]).await,
         a_switch_that_loses_changes_is_reported => async |it| movement(it, &["180"]).await,
         a_tenant_cannot_reach_the_data_of_another => async |it| movement(it, &["200", "201", "202", "203", "206", "208"]).await,

@@ -122,12 +122,19 @@ pub fn only_changed<'s, 'a>(
     tables.next().filter(|_| tables.next().is_none())
 }
 
-/// A request for the first missing table metadata. Unsharded tables need it only if several keyspaces are used.
+/// A request for the first missing table metadata. Unsharded tables need it only if their rows may be fetched.
 pub fn unknown(statement: &Statement<'_>, all: &[RoutedTable<'_>]) -> Option<Question> {
     let is_mixed = all
         .iter()
         .any(|it| it.keyspace.name != all[0].keyspace.name);
-    let mut needed = all.iter().filter(|it| is_mixed || it.table.is_some());
+    // A query that assigns variables runs where they are.
+    let variables = statement.catalog.variables_set();
+    let is_away = |table: &RoutedTable<'_>| {
+        variables.is_some_and(|set| table.keyspace.shards.iter().all(|it| it.set != set))
+    };
+    let mut needed = all
+        .iter()
+        .filter(|it| is_mixed || it.table.is_some() || is_away(it));
     needed.find_map(|it| {
         let (catalog, keyspace) = (statement.catalog, it.keyspace.name);
         let Some(columns) = catalog.columns(keyspace, &it.name) else {

@@ -113,10 +113,9 @@ async fn keys_in_force(
             rows => rows?,
         };
         for row in rows {
-            let times = [
-                number(row.get(1)).unwrap_or(now_us - NOTED_US),
-                number(row.get(2)).unwrap_or(now_us),
-            ];
+            let (seen_us, gone_us) = (number(row.get(1)).unwrap_or(0), number(row.get(2)));
+            let times =
+                gone_us.map_or([seen_us.max(now_us - NOTED_US), now_us], |it| [seen_us, it]);
             if let Some(key) = Key::parse(&text(row.into_iter().next().flatten())) {
                 keys.add_former(key, times, reached);
             }

@@ -11,6 +11,7 @@ use vt_vschema::CompiledKeyspace;
 use vt_wire::error_code::{NOT_SUPPORTED_YET, sql_state};
 
 use super::facts::text;
+use super::former_keys::{may_end_keys, note_keys};
 use super::parents::open_parents;
 use super::{Inspector, refusal};
 use crate::backend::Failure;
@@ -95,6 +96,9 @@ impl Inspector<'_> {
                 let changes = Changes::read(sql, lex);
                 self.check_new_cascades(&statement, &changes).await?;
                 open_parents(self, &changes).await;
+                if may_end_keys(sql) {
+                    note_keys(self, &changes).await?;
+                }
                 Ok(())
             }
         }

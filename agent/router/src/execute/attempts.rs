@@ -52,12 +52,16 @@ impl Attempts<'_, '_> {
         }
         self.executor.context.names = catalog.names();
         self.executor.context.only_reads = analysis.is_read_only;
-        self.executor.context.plain_read =
-            analysis.reads_snapshot.then(|| analysis.schemas.clone());
+        let is_plain = analysis.reads_snapshot && !analysis.traits.intersects(Traits::LOCKING_READ);
+        self.executor.context.reads_snapshot = analysis.reads_snapshot;
+        self.executor.context.plain_read = is_plain.then(|| analysis.schemas.clone());
         let reply = self
             .until_done(catalog, (sql, analysis), is_binary, sequence)
             .await;
-        self.executor.context.plain_read = None;
+        (
+            self.executor.context.plain_read,
+            self.executor.context.reads_snapshot,
+        ) = (None, false);
         reply
     }
 
@@ -74,6 +78,8 @@ impl Attempts<'_, '_> {
             || analysis.traits.contains(Traits::ASSIGNS_USER_VARIABLE);
         let mut repeats = if runs_once { 0 } else { REPEATS_MAX };
         let restart = self.executor.transaction.restart(self.executor.state);
+        let is_alone =
+            self.executor.state.is_autocommit() && !self.executor.state.is_in_transaction();
         loop {
             self.begin_attempt(repeats, analysis);
             let reply = self
@@ -98,7 +104,7 @@ impl Attempts<'_, '_> {
                 _ => return reply,
             };
             // Nothing has been read or assigned yet, and the next attempt opens all its snapshots at once.
-            if was_implicit
+            if (was_implicit || is_alone)
                 && conflicts < REPEATS_MAX
                 && *error == CommitError::SnapshotConflict.into()
             {

@@ -55,7 +55,7 @@ impl Executor<'_> {
         }
         let mut request = internal::request(&statement.sql, self.state)?;
         request.target.clone_from(&statement.target);
-        request.reads_snapshot &= self.context.plain_read.is_some();
+        request.reads_snapshot &= self.context.reads_snapshot;
         request.names.clone_from(&self.context.names);
         request.origins.clone_from(&self.context.origins);
         self.context.spare_connection(&mut request);

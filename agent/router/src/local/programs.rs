@@ -5,7 +5,7 @@ use vt_sql::ddl::{DdlStatement, decode, settings_of_expressions, settings_of_pro
 use vt_sql::{Kind, LexOptions, classify};
 
 use crate::backend::Failure;
-use crate::definitions::Inspector;
+use crate::definitions::{Inspector, may_end_keys};
 use crate::execute::Executor;
 use crate::rights::has;
 use crate::state::State;
@@ -18,6 +18,7 @@ pub(super) fn may_need_check(sql: &[u8]) -> bool {
             || !settings_of_expressions(&DdlStatement::parse(sql, &lex)).is_empty()
     };
     has(sql, b"delete")
+        || may_end_keys(sql)
         || has(sql, b"references")
         || has(sql, b"trigger")
         || has(sql, b"drop") && has(sql, b"primary")

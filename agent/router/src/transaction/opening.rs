@@ -80,6 +80,35 @@ impl<'a> Opening<'a> {
         .await
     }
 
+    /// Opens the spares after a statement that has opened the first snapshot itself. Its client has had its answer.
+    pub async fn catch_up(
+        transaction: &'a mut Transaction,
+        worker: &'a Worker,
+        own: &'a mut State,
+    ) {
+        transaction.tend_view(worker, own);
+        let wanted = Wanted {
+            needed: Vec::new(),
+            spare: std::mem::take(&mut transaction.view.due),
+        };
+        // A further query would take the place of the statement's warnings.
+        if wanted.spare.is_empty() || own.pins.diagnostics || !own.is_in_transaction() {
+            return;
+        }
+        let replica_set = super::first_name(own);
+        let opened = async {
+            Self::new(&mut *transaction, worker, &mut *own, wanted)
+                .await?
+                .run(false)
+                .await
+        };
+        if opened.await.is_err() && !own.is_in_transaction() {
+            own.broken.get_or_insert(Broken::Replaced { replica_set });
+        }
+        // No connection knows the statement's row count any more.
+        own.answered += 1;
+    }
+
     /// For WITH CONSISTENT SNAPSHOT, in a transaction that has read nothing. On primaries it does not rely on marks, which
     /// routers of release 0.4.0 do not write.
     pub async fn at_once(

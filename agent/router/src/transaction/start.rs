@@ -131,18 +131,15 @@ impl Transaction {
         {
             return false;
         }
-        let statements = if own.is_in_transaction() {
-            self.beginning(own)
-        } else {
-            Vec::new()
-        };
+        // Without autocommit the query begins the transaction, which uses up a SET TRANSACTION.
+        let statements = self.beginning(own);
         let suspended = Suspended {
             restart: Restart {
                 statements,
                 target: own.lease_target(),
             },
             characteristics: self.characteristics.clone(),
-            status: own.status,
+            status: own.status.with(ServerStatus::IN_TRANSACTION),
         };
         self.roll_back_others(worker, Some(own)).await;
         self.suspended = Some(Box::new(suspended));

@@ -8,6 +8,7 @@ use vt_planner::sharding::Isolation;
 use vt_proto::atomic_commit::TransactionMode;
 use vt_proto::key_history::keyspace_of;
 use vt_proto::routing::RoutingSnapshot;
+use vt_sql::Traits;
 
 use super::participants::Participant;
 use super::{Transaction, chosen_mode};
@@ -29,6 +30,8 @@ pub(super) struct View {
     first: usize,
     later: Vec<Target>,
     class: Option<Class>,
+    /// The spares that are to be opened after the running statement.
+    pub due: Vec<Target>,
 }
 
 /// The snapshots that must be opened and checked before a read.
@@ -103,9 +106,10 @@ impl Transaction {
         request: &Request,
     ) -> bool {
         !reads_view(own, request)
-            || self
-                .wanted_for(worker, own, std::slice::from_ref(request))
-                .is_none()
+            || !request.traits.intersects(Traits::LOCKING_READ)
+                && self
+                    .wanted_for(worker, own, std::slice::from_ref(request))
+                    .is_none()
     }
 
     pub(super) fn wanted_for(
@@ -142,6 +146,18 @@ impl Transaction {
             (view.class, view.first) = (own.work.class(), needed.len());
             spare = spare_sets(worker, own, (view.class, requests), &needed);
         }
+        // A locking read opens its snapshot only after it has waited for its locks, so no other may be opened before it.
+        if view.sets.is_empty()
+            && requests
+                .iter()
+                .any(|it| it.traits.intersects(Traits::LOCKING_READ))
+        {
+            if needed.len() > 1 {
+                return None;
+            }
+            let is_checked = is_strict(&worker.topology.load(), own, [&*needed[0].schema]);
+            view.due = Vec::from_iter(spare.drain(..).filter(|_| is_checked));
+        }
         let is_alone = view.sets.len() + needed.len() + spare.len() == 1;
         if !is_alone {
             let (snapshot, schemas) = (worker.topology.load(), needed.iter().map(|it| &*it.schema));
@@ -158,6 +174,12 @@ impl Transaction {
         view.sets.extend(needed);
         own.has_view = true;
         None
+    }
+
+    #[inline]
+    #[must_use]
+    pub fn has_due_snapshots(&self) -> bool {
+        !self.view.due.is_empty()
     }
 
     /// Ends the view of a transaction that is over, and gives up the snapshots that were lost before they were needed.
@@ -197,6 +219,7 @@ impl Transaction {
         }
         view.sets.clear();
         view.later.clear();
+        view.due.clear();
         (view.first, own.has_view) = (0, false);
         if std::mem::take(&mut own.common.prefers_primaries) {
             own.forget_places();
