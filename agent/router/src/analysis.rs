@@ -6,7 +6,6 @@ pub mod prepare;
 pub mod reports;
 mod snapshot;
 
-use self::snapshot::reads_snapshot;
 use vt_planner::vitess::Target;
 use vt_sql::{
     Access, Assignment, ClientCharset, Completion, Kind, LexOptions, Plan, Scope, Show, Statement,
@@ -14,6 +13,7 @@ use vt_sql::{
 };
 
 use self::prepare::Source;
+use self::snapshot::reads_snapshot;
 use crate::error::RouterError;
 use crate::observe::metrics::QueryKind;
 use crate::pool::settings::{CLOCK, Untracked};

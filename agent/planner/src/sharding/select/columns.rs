@@ -47,12 +47,15 @@ impl<'a> ColumnResolver<'_, 'a> {
             let alias = names.table(**it).alias.map(|it| it.name_of(sql));
             let own = routed(self.all, **it);
             let name = alias.as_deref().or(own.map(|it| &it.name[..]));
-            table.as_deref().is_none_or(|table| {
-                name == Some(table)
-                    || own
-                        .zip(name)
-                        .is_some_and(|(own, name)| own.keyspace.is_same_table(name, table))
-            })
+            // Only a keyspace with a vschema knows whether the servers ignore case.
+            let is_same = |name, table| {
+                self.all
+                    .iter()
+                    .any(|it| it.keyspace.is_same_table(name, table))
+            };
+            table
+                .as_deref()
+                .is_none_or(|table| name.is_some_and(|name| name == table || is_same(name, table)))
         };
         let found = self.statement.index.peculiarities();
         if table.is_none() && tables.len() > 1 && (found.has_using || found.has_natural_join) {
@@ -67,7 +70,8 @@ impl<'a> ColumnResolver<'_, 'a> {
             let visible = used.columns(self.statement).iter();
             columns.extend(visible.filter(|it| it.is_visible).map(|it| (*table, it)));
         }
-        Some(columns)
+        // A server reports a name that no table has.
+        (!columns.is_empty()).then_some(columns)
     }
 
     /// The stored column that a node refers to, directly or through an alias in the select list.

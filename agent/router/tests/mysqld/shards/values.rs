@@ -286,6 +286,13 @@ pub async fn zero_dates_are_found_as_null(bed: &mut Testbed) {
         "SELECT id FROM sample WHERE seen IS NULL ORDER BY id",
     ])
     .await;
+    let through_view = [
+        "CREATE VIEW shown AS SELECT * FROM sample",
+        "DELETE FROM shown WHERE day IS NULL",
+        "DROP VIEW shown",
+    ];
+    each(bed, &through_view).await;
+    bed.same(&["SELECT id FROM sample ORDER BY id"]).await;
     each(bed, &["DROP TABLE sample"]).await;
 }
 

@@ -91,3 +91,4 @@ INSERT INTO member (id, label) VALUES (7, DEFAULT) -- 1364
 SELECT c.title FROM office.rate c JOIN orders o ON o.customer_id = c.id GROUP BY c.id
 SELECT a.id FROM customer a FOR UPDATE OF b -- 3568
 SELECT a.id FROM customer a FOR UPDATE OF A -- 3568
+SELECT x.* FROM office.rate c JOIN orders o ON o.customer_id = c.id GROUP BY c.id -- 1051

@@ -3,13 +3,16 @@
 use vt_sql::{
     IgnoreCase, Span,
     splice::{Splices, quoted},
+    syntax::Test,
     syntax::{
         NodeId, NodeKind,
         names::{Owner, Source},
     },
+    value::Form,
 };
 
 use super::{alias, sort_keys};
+use crate::sharding::catalog::column::Column;
 use crate::sharding::catalog::details::View;
 use crate::sharding::context::Statement;
 use crate::sharding::dml::hidden_rows;
@@ -204,7 +207,11 @@ pub fn written_through(
                 }
                 (name, _) => [&alias[..], b".", name?].concat(),
             };
-            splices.replace(tree.span(found.node), name);
+            let column = place(found.node).map(|it| &shown[it]);
+            splices.replace(
+                tree.span(found.node),
+                as_in_view(statement, (found.node, column), name),
+            );
         } else if let Some(other) = TableColumn::of(statement, found.node)
             && names.table(other.table).block == used.block
         {
@@ -213,6 +220,30 @@ pub fn written_through(
         }
     }
     with_base_table(statement, used.node, (&base, &alias), splices)
+}
+
+/// `day IS NULL` finds 0000-00-00 in a table's NOT NULL column, but not through a view.
+fn as_in_view(
+    statement: &Statement<'_>,
+    (node, column): (NodeId, Option<&Column>),
+    name: Vec<u8>,
+) -> Vec<u8> {
+    let tree = statement.tree;
+    let is_test = |it: NodeId| {
+        matches!(
+            tree.kind(it),
+            NodeKind::Is {
+                test: Test::Null,
+                negated: false
+            }
+        ) && tree.children(it).any(|it| tree.bare(it) == node)
+    };
+    let has_zeros = column.is_some_and(|it| matches!(it.form, Form::Date | Form::DateTime));
+    if has_zeros && tree.descendants(tree.root()).any(is_test) {
+        [b"COALESCE(", &name[..], b")"].concat()
+    } else {
+        name
+    }
 }
 
 /// Puts the base table and the view's condition into an UPDATE or DELETE.
