@@ -207,11 +207,8 @@ pub fn written_through(
                 }
                 (name, _) => [&alias[..], b".", name?].concat(),
             };
-            let column = place(found.node).map(|it| &shown[it]);
-            splices.replace(
-                tree.span(found.node),
-                as_in_view(statement, (found.node, column), name),
-            );
+            let seen = (found.node, place(found.node).map(|it| &shown[it]));
+            splices.replace(tree.span(found.node), as_in_view(statement, seen, name));
         } else if let Some(other) = TableColumn::of(statement, found.node)
             && names.table(other.table).block == used.block
         {
