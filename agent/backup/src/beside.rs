@@ -19,6 +19,7 @@ use crate::{
     rows::STEP_TIME_MAX,
     scratch::Mysqld,
     server::{Queries as _, Server},
+    stopwords::{Stopwords, fulltext_indexes},
     switches,
     tables::{NEUTRAL_SESSION, Table},
     zone::FirstWrite,
@@ -267,7 +268,8 @@ async fn copy_all(
     };
     let first_write = &FirstWrite(unfinished_table(&first.to.schema));
     first_write.create(live).await?;
-    let (mut rows, mut renames, mut recomputed) = (0, Vec::new(), Vec::new());
+    let (mut rows, mut renames) = (0, Vec::new());
+    let (mut recomputed, mut unindexed) = (Vec::new(), Vec::new());
     for Move {
         from,
         unfinished,
@@ -285,20 +287,52 @@ async fn copy_all(
         let copied = Box::pin(copy.run()).await?;
         rows += copied.rows;
         recomputed.extend((!copied.is_exact).then(|| to.to_string()));
+        if drop_other_searches((scratch, from), (live, unfinished)).await? {
+            unindexed.push(to.to_string());
+        }
         renames.push(format!("{unfinished} TO {to}"));
     }
     first_write.remove(live).await?;
     let rename = format!("RENAME TABLE {}", renames.join(", "));
     live.query(&rename, STEP_TIME_MAX).await?;
     // Keep the restored tables even on a mismatch: they may be the only way to get the rows back.
-    if recomputed.is_empty() {
-        Ok(rows)
-    } else {
-        Err(BackupError::Copy(format!(
-            "all tables were restored, but some have generated columns or indexes that depend on the time zone. Those had to be \
+    mismatch(&recomputed, &unindexed).map_or(Ok(rows), Err)
+}
+
+/// Drops the FULLTEXT indexes of a copy if the original's have other stopwords, so that a search fails instead of finding
+/// other rows. Replicas could not build them with those. Returns whether it did.
+async fn drop_other_searches(
+    (scratch, original): (&mut Connection, &Table),
+    (live, copy): (&mut Connection, &Table),
+) -> Result<bool> {
+    match Stopwords::of_table(scratch, original).await? {
+        Some(found) if found != [Stopwords::of_session(live).await?] => {}
+        _ => return Ok(false),
+    }
+    for index in fulltext_indexes(live, copy).await? {
+        let sql = format!("ALTER TABLE {copy} DROP INDEX {}", quoted_name(&index));
+        live.query(&sql, STEP_TIME_MAX).await?;
+    }
+    Ok(true)
+}
+
+fn mismatch(recomputed: &[String], unindexed: &[String]) -> Option<BackupError> {
+    let mut all = Vec::new();
+    if !recomputed.is_empty() {
+        all.push(format!(
+            "some have generated columns or indexes that depend on the time zone. Those had to be \
              computed in UTC and may differ from the original; all other columns are exact. Copy the rows back with INSERT ... SELECT \
              in the application's time zone, or use `vtctl restore replica-set`. The tables: {}",
             recomputed.join(", ")
-        )))
+        ));
     }
+    if !unindexed.is_empty() {
+        all.push(format!(
+            "some lack their FULLTEXT indexes, which had other stopwords than the server's. Add them again, or use \
+             `vtctl restore replica-set`. The tables: {}",
+            unindexed.join(", ")
+        ));
+    }
+    let text = format!("all tables were restored, but {}", all.join("; and "));
+    (!all.is_empty()).then_some(BackupError::Copy(text))
 }

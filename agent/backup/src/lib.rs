@@ -16,6 +16,7 @@ mod retries;
 mod rows;
 mod scratch;
 mod server;
+pub mod stopwords;
 pub mod switches;
 pub mod tables;
 mod take;

@@ -22,7 +22,6 @@ pub mod replay;
 pub mod resume;
 pub mod reverse;
 pub mod shard;
-pub mod stopwords;
 pub mod streamed;
 pub mod table;
 pub mod throttle;

@@ -15,6 +15,11 @@ const TABLES: &str = "CREATE TABLE d.odd (id INT PRIMARY KEY AUTO_INCREMENT, day
     CREATE TABLE d.longer (id INT PRIMARY KEY, a LONGBLOB); INSERT INTO d.longer VALUES (1, REPEAT('z', 5000000)); \
     CREATE TABLE d.opaque (id INT PRIMARY KEY, j JSON); INSERT INTO d.opaque SELECT id, JSON_ARRAY(a) FROM d.long WHERE id = 1";
 
+/// `about` is one of MySQL's stopwords.
+const SEARCHED_TABLES: &str = "CREATE TABLE d.usual (id INT PRIMARY KEY, body TEXT, FULLTEXT (body)); \
+    SET innodb_ft_enable_stopword = 0; CREATE TABLE d.all_words LIKE d.usual; SET innodb_ft_enable_stopword = 1; \
+    INSERT INTO d.usual VALUES (1, 'about zebras'); INSERT INTO d.all_words TABLE d.usual";
+
 /// Tables whose rows are written in the server's time zone, in UTC and in a third zone. Recomputed in the server's
 /// zone, the two rows of `d.once` would get the same date and violate its unique key.
 const ZONED_TABLES: &str = "SET GLOBAL time_zone = '+01:00'; SET time_zone = '+01:00'; \
@@ -53,7 +58,7 @@ async fn restored_values_arrive_unchanged() {
     let seed = std::env::var("VT_SEED").map_or(1, |it| it.parse().unwrap());
     let (definition, rows) = (samples.definition(), samples.rows(seed, 200).join(", "));
     live.sql(&format!(
-        "{SESSION}; CREATE DATABASE d; CREATE TABLE d.sample {definition}; INSERT INTO d.sample VALUES {rows}; {TABLES}; {ZONED_TABLES}"
+        "{SESSION}; CREATE DATABASE d; CREATE TABLE d.sample {definition}; INSERT INTO d.sample VALUES {rows}; {TABLES}; {ZONED_TABLES}; {SEARCHED_TABLES}"
     )).await;
     bed.take(bed.order("b1")).await.unwrap();
     // The second row of d.long exceeds this packet size, but none of its values does.
@@ -103,4 +108,16 @@ async fn restored_values_arrive_unchanged() {
             "{said}"
         );
     }
+    no_search_finds_other_rows(&bed, &mut live).await;
+}
+
+async fn no_search_finds_other_rows(bed: &Testbed, live: &mut Session) {
+    let said = restore(bed, &["usual", "all_words"]).await.unwrap_err();
+    assert!(
+        said.to_string().ends_with("The tables: `side`.`all_words`"),
+        "{said}"
+    );
+    let indexed = "SELECT table_name FROM information_schema.statistics WHERE table_schema = 'side' AND index_type = 'FULLTEXT'";
+    assert_eq!(live.sql(indexed).await, "usual");
+    assert_eq!(live.sql("SELECT id FROM side.all_words").await, "1");
 }
