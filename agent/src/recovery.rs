@@ -4,6 +4,7 @@
 //! It asks the primaries of other replica sets and never a coordinator. `vt_agent_core::atomic_commit` decides.
 
 mod branches;
+mod ddl_watch;
 mod decisions;
 mod key_history;
 mod peers;
@@ -50,7 +51,8 @@ impl Recovery {
             tokio::join!(
                 recovery.watch_branches(),
                 recovery.clean_decisions(),
-                key_history::keep(&recovery)
+                key_history::keep(&recovery),
+                ddl_watch::keep(&recovery)
             )
         };
         cancel.run_until_cancelled(work).await;

@@ -199,6 +199,7 @@ words! {
         IdsDoubled = "ids-doubled",
         KeyUnenforced = "key-unenforced",
         ShardsDiffer = "shards-differ",
+        ProgramUnsafe = "program-unsafe",
         SharedAccount = "shared-account",
         CoordinatorMissing = "coordinator-missing",
         CertificateSoon = "certificate-soon",

@@ -18,6 +18,7 @@ pub mod cluster;
 pub mod codec;
 pub mod commit_marks;
 pub mod convert;
+pub mod definition_version;
 pub mod desired;
 pub mod epoch;
 pub mod follow;

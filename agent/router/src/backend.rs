@@ -188,6 +188,8 @@ pub struct Request {
     pub lock: Option<Box<LockChange>>,
     /// Whether this is LOAD DATA LOCAL, for which the server requests a file from the client.
     pub uploads: bool,
+    /// Whether this is DDL of which other routers must hear before the client does.
+    pub outdates: bool,
     /// The file for the router's own LOAD DATA LOCAL.
     pub file: Option<Rc<[u8]>>,
     /// Whether the statement may be sent later, together with the next one.
@@ -246,6 +248,7 @@ impl Request {
             savepoint: None,
             lock: None,
             uploads: false,
+            outdates: false,
             file: None,
             may_wait: false,
             is_batch: false,

@@ -7,12 +7,14 @@ mod kept;
 mod keyspaces;
 mod local_times;
 mod names;
+mod notices;
 mod plans;
 pub mod rules;
 pub mod sequences;
 pub mod spelling;
 #[cfg(test)]
 mod tests;
+mod validity;
 
 use std::borrow::Cow;
 use std::cell::{Cell, OnceCell, RefCell};
@@ -20,8 +22,7 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::rc::Rc;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use vt_planner::sharding::{
     Column, Details, IdSpacing, Isolation, Keys, NewIds, Owners, SHIPPED_BYTES_MAX, Sequence,
@@ -38,19 +39,23 @@ use self::kept::Kept;
 pub use self::keyspaces::Home;
 pub use self::keyspaces::Routines;
 pub use self::names::Names;
+pub use self::notices::Notices;
 pub use self::plans::CachedPlan;
 use self::plans::Templates;
 use self::sequences::Counters;
+use self::validity::Validity;
+pub use self::validity::{TIME_WITHOUT_VERSION, Version};
 use super::error::RouterError;
 use super::pool::place::Target;
-use super::state::TemporaryTable;
+use super::state::{Role, TemporaryTable};
 
 type HashMap<K, V> = std::collections::HashMap<K, V, foldhash::fast::RandomState>;
 
 /// Cached metadata of the keyspaces that statements have used.
 #[derive(Default)]
 pub struct CatalogCache {
-    known: RefCell<BTreeMap<String, Rc<CachedKeyspace>>>,
+    /// For primaries, and for replicas, which may not have the latest DDL yet.
+    known: [RefCell<BTreeMap<String, Rc<CachedKeyspace>>>; 2],
     /// Counts the changes of `known`.
     changes: Cell<u64>,
     /// The replica sets, indexed by the numbers that plans use for them.
@@ -63,8 +68,9 @@ pub struct CatalogCache {
     pub programs_read_insert_id: Cell<bool>,
     /// The last statement lexed, shared by all caches of the thread.
     pub skeleton: RefCell<Skeleton>,
-    /// Counts DDL in sharded keyspaces, through any thread of any router.
-    ddl_count: Arc<AtomicU64>,
+    notices: Arc<Notices>,
+    /// The last replica set whose primary did not tell the version of its definitions, and when that was.
+    silent: Cell<Option<(usize, Instant)>>,
     /// The queries whose short pages were incomplete lately, each with how many more runs read whole pages.
     whole_pages: RefCell<HashMap<Box<[u8]>, u8>>,
     pub rules: rules::Cache,
@@ -82,19 +88,20 @@ impl std::fmt::Debug for CatalogCache {
 
 /// One keyspace with its current shards and vschema.
 ///
-/// DDL does not change routing, and its notification may be lost. So table definitions are read again after
-/// [`TABLE_TIME_MAX`], and with each new revision. Cached plans stay unless a definition has changed.
+/// Table definitions are read again when their [`Validity`] ends, and with each new revision. Cached plans stay unless a
+/// definition has changed.
 #[derive(Clone)]
 pub struct CachedKeyspace {
     defined: Definitions,
     revision: Revision,
-    ddl_count: u64,
+    /// The count of [`Notices`] that it is known to be newer than.
+    notices: u64,
+    is_of_replicas: bool,
     /// The destination of each shard's statements.
     targets: Rc<[Target]>,
     /// The table definitions that the cached plans were built from, including definitions that have expired.
     planned_with: Rc<RefCell<BTreeMap<Vec<u8>, Table>>>,
-    /// No entry in `tables` is older than this.
-    since: Instant,
+    validity: Validity,
     /// Maps the shards' schema names, which clients must not see, to the keyspace name.
     names: Rc<Names>,
     templates: Rc<Templates>,
@@ -128,20 +135,10 @@ struct Table {
     details: Option<Arc<Details>>,
 }
 
-/// How long a table's metadata is cached.
-const TABLE_TIME_MAX: Duration = Duration::from_secs(5);
-
 /// After the cache has expired, this many tables are read one by one.
 const TABLES_READ_SINGLY: usize = 4;
 /// The limit for the columns of the tables that a statement reads ahead, because it has to wait for them.
 const COLUMNS_READ_TOGETHER_MAX: usize = 400;
-
-/// The age to give definitions that are read now. While their columns change, they are used for one statement only.
-fn cached_since(route: &KeyspaceRoute) -> Instant {
-    let now = Instant::now();
-    let expired = now.checked_sub(TABLE_TIME_MAX);
-    expired.filter(|_| route.is_changing_columns).unwrap_or(now)
-}
 
 /// Whether the keyspace has a vschema or several shards.
 #[must_use]
@@ -151,9 +148,9 @@ pub fn is_sharded(route: &KeyspaceRoute) -> bool {
 
 impl CatalogCache {
     #[must_use]
-    pub fn new(ddl_count: Arc<AtomicU64>) -> Self {
+    pub fn new(notices: Arc<Notices>) -> Self {
         Self {
-            ddl_count,
+            notices,
             ..Self::default()
         }
     }
@@ -166,7 +163,17 @@ impl CatalogCache {
         own: Option<&str>,
         named: &[String],
     ) -> StatementCatalog {
-        let find = |name: &str| self.find(snapshot, name);
+        self.for_role(snapshot, (own, named), Role::Primary)
+    }
+
+    #[must_use]
+    pub fn for_role(
+        &self,
+        snapshot: &RoutingSnapshot,
+        (own, named): (Option<&str>, &[String]),
+        role: Role,
+    ) -> StatementCatalog {
+        let find = |name: &str| self.find(snapshot, name, role.only_reads_replicas());
         StatementCatalog {
             own: own.and_then(find),
             named: named.iter().filter_map(|name| find(name)).collect(),
@@ -205,49 +212,54 @@ impl CatalogCache {
 
     /// Adds the keyspaces that a plan may read although the text does not name them.
     pub fn add_sources(&self, catalog: &mut StatementCatalog, snapshot: &RoutingSnapshot) {
-        let vschemas = catalog
-            .own
-            .iter()
-            .chain(&catalog.named)
-            .filter_map(|it| it.vschema.as_deref());
-        let names = vschemas.flat_map(CompiledKeyspace::source_keyspaces);
-        catalog.sources = names.filter_map(|name| self.find(snapshot, name)).collect();
+        let mut sources = Vec::new();
+        for known in catalog.own.iter().chain(&catalog.named) {
+            let names = known.vschema.iter().flat_map(|it| it.source_keyspaces());
+            sources.extend(names.filter_map(|it| self.find(snapshot, it, known.is_of_replicas)));
+        }
+        catalog.sources = sources;
     }
 
-    fn find(&self, snapshot: &RoutingSnapshot, name: &str) -> Option<Rc<CachedKeyspace>> {
+    fn known(&self, is_of_replicas: bool) -> &RefCell<BTreeMap<String, Rc<CachedKeyspace>>> {
+        &self.known[usize::from(is_of_replicas)]
+    }
+
+    fn store(&self, keyspace: &Rc<CachedKeyspace>) {
+        let mut known = self.known(keyspace.is_of_replicas).borrow_mut();
+        known.insert(keyspace.route.name.to_string(), Rc::clone(keyspace));
+        self.changes.update(|it| it + 1);
+    }
+
+    fn find(
+        &self,
+        snapshot: &RoutingSnapshot,
+        name: &str,
+        is_of_replicas: bool,
+    ) -> Option<Rc<CachedKeyspace>> {
         let keyspaces = &snapshot.keyspaces;
         let index = keyspaces
             .binary_search_by(|it| it.name.as_str().cmp(name))
             .ok()?;
         let (route, revision) = (&keyspaces[index], snapshot.version.revision);
-        let mut known = self.known.borrow_mut();
-        let ddl_count = self.ddl_count.load(Ordering::Acquire);
-        let made = match known
-            .get(name)
-            .filter(|found| found.route == *route && found.ddl_count == ddl_count)
-        {
-            Some(found)
-                if found.revision == revision && found.since.elapsed() <= TABLE_TIME_MAX =>
-            {
-                return Some(Rc::clone(found));
-            }
-            Some(found) => CachedKeyspace {
+        let notices = self.notices.count();
+        let found = self.known(is_of_replicas).borrow().get(name).cloned();
+        let found = found.filter(|it| {
+            it.route == *route && (it.notices == notices || !self.notices.concern(name, it.notices))
+        });
+        let mut made = match found {
+            Some(found) if found.revision != revision => CachedKeyspace {
                 revision,
-                defined: Definitions {
-                    tables: found.lasting_tables(),
-                    ..found.defined.clone()
-                },
-                routines: Rc::default(),
-                kept: Rc::default(),
-                since: cached_since(route),
                 names: Rc::new(Names::of(snapshot, route)),
-                ..(**found).clone()
+                ..found.emptied()
             },
-            None => self.learn(snapshot, route, revision),
+            Some(found) if found.validity.until <= Instant::now() => found.lapse(),
+            Some(found) if found.notices == notices => return Some(found),
+            Some(found) => (*found).clone(),
+            None => self.learn(snapshot, route, is_of_replicas),
         };
+        made.notices = notices;
         let made = Rc::new(made);
-        self.changes.update(|it| it + 1);
-        known.insert(name.to_owned(), Rc::clone(&made));
+        self.store(&made);
         Some(made)
     }
 
@@ -255,7 +267,7 @@ impl CatalogCache {
         &self,
         snapshot: &RoutingSnapshot,
         route: &Arc<KeyspaceRoute>,
-        revision: Revision,
+        is_of_replicas: bool,
     ) -> CachedKeyspace {
         if let Some(last) = route.shards.last() {
             self.sequences
@@ -302,15 +314,16 @@ impl CatalogCache {
         };
         CachedKeyspace {
             defined,
-            revision,
-            ddl_count: self.ddl_count.load(Ordering::Acquire),
+            revision: snapshot.version.revision,
+            notices: 0,
+            is_of_replicas,
             routines: Rc::default(),
             planned_with: Rc::default(),
             templates: Rc::default(),
             kept: Rc::default(),
             names: Rc::new(Names::of(snapshot, route)),
             targets: targets.into(),
-            since: cached_since(route),
+            validity: Validity::new(route, is_of_replicas),
         }
     }
 
@@ -383,8 +396,8 @@ impl CatalogCache {
 
     /// The tables after `table` whose columns were used earlier and have expired. They are at most as many as were read
     /// since then, so that a few busy tables do not cause all others to be read again and again.
-    pub fn expired_tables(&self, keyspace: &str, table: &[u8]) -> Vec<Vec<u8>> {
-        let known = self.known.borrow();
+    pub fn expired_tables(&self, (keyspace, table): (&str, &[u8]), role: Role) -> Vec<Vec<u8>> {
+        let known = self.known(role.only_reads_replicas()).borrow();
         let Some(cached) = known.get(keyspace) else {
             return Vec::new();
         };
@@ -405,7 +418,9 @@ impl CatalogCache {
 
     /// Drops the cached metadata of a keyspace after a change.
     pub fn forget(&self, keyspace: &str) {
-        self.known.borrow_mut().remove(keyspace);
+        for known in &self.known {
+            known.borrow_mut().remove(keyspace);
+        }
         self.changes.update(|it| it + 1);
     }
 
@@ -417,7 +432,6 @@ impl CatalogCache {
         learn: impl FnOnce(&mut Table) + Clone,
     ) {
         let table = &*catalog.spelling(keyspace, table);
-        let mut known = self.known.borrow_mut();
         for place in catalog
             .own
             .iter_mut()
@@ -428,21 +442,21 @@ impl CatalogCache {
                 continue;
             }
             let made = Rc::make_mut(place);
-            if let Some(cached) = known.get(keyspace) {
+            let is_shared = !catalog.is_private && made.may_be_cached();
+            if let Some(cached) = self.known(made.is_of_replicas).borrow().get(keyspace) {
                 made.add_tables_of(cached);
             }
             learn.clone()(made.tables.entry(table.to_vec()).or_default());
-            if catalog.is_private || made.has_changed(table) {
+            if !is_shared || made.has_changed(table) {
                 made.templates = Rc::default();
                 made.kept = Rc::default();
                 made.planned_with = Rc::new(RefCell::new(made.tables.clone()));
             }
-            if !catalog.is_private {
+            if is_shared {
                 let mut planned_with = made.planned_with.borrow_mut();
                 learn.clone()(planned_with.entry(table.to_vec()).or_default());
                 drop(planned_with);
-                known.insert(keyspace.to_owned(), Rc::clone(place));
-                self.changes.update(|it| it + 1);
+                self.store(place);
             }
         }
     }
@@ -495,9 +509,17 @@ pub struct StatementCatalog<K = Rc<CachedKeyspace>, T = OwnThread> {
 }
 
 impl CachedKeyspace {
+    fn may_be_cached(&self) -> bool {
+        self.vschema.is_some()
+            || self.is_of_replicas
+            || self.validity.is_steady.get() == Some(&true)
+    }
+
     /// Adds the tables that other sessions have read since this copy was made, if they expire at the same time.
     fn add_tables_of(&mut self, cached: &Self) {
-        if self.since != cached.since || !Rc::ptr_eq(&self.planned_with, &cached.planned_with) {
+        if self.validity.since != cached.validity.since
+            || !Rc::ptr_eq(&self.planned_with, &cached.planned_with)
+        {
             return;
         }
         for (name, table) in &cached.tables {

@@ -2,6 +2,7 @@
 //! `vt_planner::ddl`; this module reads their input from the servers. It checks clients' DDL and ALTER VSCHEMA,
 //! and the changes that the leading coordinator is asked to apply.
 
+mod announce;
 mod audit;
 mod cascades;
 mod differences;
@@ -31,10 +32,11 @@ use vt_planner::ddl::{
 use vt_planner::sharding::Refusal;
 use vt_proto::routing::RoutingSnapshot;
 use vt_proto::wire::agent_request::What;
-use vt_proto::wire::{AgentRequest, AlterVschema, DefinitionCheck, TablesChanged, Verdict};
+use vt_proto::wire::{AgentRequest, AlterVschema, DefinitionCheck, Verdict};
 use vt_sql::{LexOptions, splice::quoted_name};
 use vt_vschema::{CompiledKeyspace, CompiledTable, Keyspace, OWN_LOOKUP_SUFFIX};
 
+pub use self::announce::{announce_ddl, may_be_changed_by_programs, may_outdate};
 pub use self::cascades::{QualifiedName, changed_tables, may_delete_from_several};
 use self::entries::Draft;
 pub use self::facts::Inspector;
@@ -280,20 +282,6 @@ pub async fn send_change(
     Ok(())
 }
 
-/// Tells all routers to reload table definitions after DDL. One that misses this reloads within seconds anyway.
-pub async fn announce_ddl(shared: &Shared) {
-    shared.ddl_count.fetch_add(1, Ordering::Release);
-    let question = AgentRequest {
-        what: Some(What::TablesChanged(TablesChanged {})),
-        ..AgentRequest::default()
-    };
-    if let Some(others) = &shared.elsewhere
-        && let Err(reason) = others.ask(question).await
-    {
-        tracing::debug!(%reason, "could not notify the other routers of DDL");
-    }
-}
-
 /// Waits for a routing snapshot that satisfies `is_wanted`. Returns false on timeout.
 async fn await_routing(worker: &Worker, is_wanted: impl Fn(&RoutingSnapshot) -> bool) -> bool {
     let mut news = worker.topology.subscribe();
@@ -362,6 +350,9 @@ async fn verdict(
         let lex = LexOptions::default();
         inspector.check_for_programs(sql.as_bytes(), &lex).await?;
     }
+    if check.is_audit {
+        verdict.problems = inspector.unsafe_programs().await?;
+    }
     let Some(vschema) = compile(&check.vschema) else {
         return Ok(verdict);
     };
@@ -371,7 +362,7 @@ async fn verdict(
         vschema
     };
     if check.is_audit {
-        verdict.problems = inspector.audit(&vschema).await?;
+        verdict.problems.extend(inspector.audit(&vschema).await?);
     }
     if check.needs_equal_shards
         && let Some(it) = inspector.differing_tables(&vschema).await?.first()
@@ -384,15 +375,26 @@ async fn verdict(
     if let Some(after) = compile(&check.new_vschema) {
         inspector.check_vschema(&vschema, &after).await?;
     }
-    let (mut renamed, mut draft) = (Vec::new(), Draft::new(&check.vschema, &vschema));
+    verdict.vschema_changes = check_statements(&inspector, check, &vschema).await?;
+    Ok(verdict)
+}
+
+/// Returns the ALTER VSCHEMA statements that must run first.
+async fn check_statements(
+    inspector: &Inspector<'_>,
+    check: &DefinitionCheck,
+    vschema: &CompiledKeyspace,
+) -> Result<Vec<String>, Failure> {
+    let mut changes = Vec::new();
+    let (mut renamed, mut draft) = (Vec::new(), Draft::new(&check.vschema, vschema));
     let deadline = tokio::time::Instant::now() + rows::SEARCH_TIME_MAX;
     for sql in &check.statements {
         for change in inspector
             .check_schema_change(sql, &mut draft, &mut renamed)
             .await?
         {
-            if !verdict.vschema_changes.contains(&change) {
-                verdict.vschema_changes.push(change);
+            if !changes.contains(&change) {
+                changes.push(change);
             }
         }
         inspector
@@ -400,7 +402,7 @@ async fn verdict(
             .await?;
     }
     for sql in &check.switched_statements {
-        inspector.check_switched_keys(sql, &vschema).await?;
+        inspector.check_switched_keys(sql, vschema).await?;
     }
-    Ok(verdict)
+    Ok(changes)
 }

@@ -7,6 +7,7 @@ mod attempts;
 mod batch;
 mod commit;
 mod commit_watch;
+mod confirm;
 mod counts;
 mod ddl;
 mod describe;

@@ -243,8 +243,7 @@ pub(crate) struct Shared {
     has_short_path: bool,
     connections: AtomicUsize,
     processlist: Arc<Processlist>,
-    /// Counts DDL in sharded keyspaces. Threads drop their cached table metadata when it changes.
-    ddl_count: Arc<AtomicU64>,
+    notices: Arc<catalog::Notices>,
     elsewhere: Option<Elsewhere>,
     archives: Option<Arc<dyn Archives>>,
     digests: Arc<Digests>,
@@ -313,7 +312,7 @@ impl Router {
             has_short_path: config.has_short_path,
             connections: AtomicUsize::new(0),
             processlist: Arc::default(),
-            ddl_count: Arc::default(),
+            notices: Arc::default(),
             elsewhere: config.elsewhere,
             archives: config.archives,
             digests: Arc::default(),
@@ -387,12 +386,17 @@ impl RouterHandle {
     /// Returns the function that answers other routers' requests.
     pub fn answering(&self) -> impl Fn(&AgentRequest) -> AgentAnswer + Send + use<> {
         let processlist = Arc::clone(&self.shared.processlist);
-        let ddl_count = Arc::clone(&self.shared.ddl_count);
-        move |question| {
-            if matches!(question.what, Some(What::TablesChanged(_))) {
-                ddl_count.fetch_add(1, Ordering::Release);
+        let (notices, topology) = (Arc::clone(&self.shared.notices), &self.shared.topology);
+        let router = topology.fence().tag(&topology.load()).router;
+        move |question| match &question.what {
+            Some(What::TablesChanged(changed)) => {
+                notices.add(&changed.keyspaces);
+                AgentAnswer {
+                    router,
+                    ..AgentAnswer::default()
+                }
             }
-            observe::other_routers::answer(&processlist, question)
+            _ => observe::other_routers::answer(&processlist, question),
         }
     }
 

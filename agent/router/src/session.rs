@@ -9,6 +9,7 @@ mod detour;
 mod failed_logins;
 mod handshake;
 mod incoming;
+mod kept_answers;
 mod limits;
 mod memory;
 mod postponed;
@@ -450,6 +451,9 @@ impl Session {
             let reply = Box::pin(show_status(&mut self.executor(), &mut request, kind)).await?;
             return self.reply(reply, sequence).await;
         }
+        if request.outdates {
+            return Box::pin(self.run_announced(request, kind)).await;
+        }
         let rolls_back = request.ends_transaction == Some(TransactionEnd::Rollback);
         if request.ends_transaction.is_some() {
             // Restart the transaction's timer, because the same query may also begin a new transaction.
@@ -508,25 +512,6 @@ impl Session {
         let handled = self.answer(handled, sequence).await;
         self.client.channel.joiner = None;
         handled
-    }
-
-    /// Runs a savepoint statement, COMMIT or ROLLBACK on all of a transaction's replica sets, and then replies.
-    async fn run_at_all_participants(&mut self, mut request: Request, sequence: u8) -> Handled {
-        let rolls_back = matches!(
-            request.ends_transaction,
-            Some(TransactionEnd::Rollback | TransactionEnd::RollbackAndChain)
-        );
-        let result = match request.savepoint {
-            Some(what) => self.executor().savepoint(&mut request, what).await,
-            None => self.executor().end_transaction(&mut request).await,
-        };
-        match result {
-            Ok(answer) => Ok(self.client.write(&answer).await?),
-            Err(Failure::Answer(RouterError::TransactionLost { .. })) if rolls_back => {
-                self.reply(LocalReply::Done, sequence).await
-            }
-            Err(failure) => Err(failure.into()),
-        }
     }
 
     /// Allows replanning only for queries and DML, which fail atomically and so can be restarted.

@@ -10,6 +10,7 @@ use std::fmt;
 
 use vt_proto::atomic_commit::{DECISIONS, GATE, SCHEMA};
 use vt_proto::commit_marks::COMMIT_MARKS;
+use vt_proto::definition_version::DEFINITION_VERSION;
 use vt_proto::key_history::KEY_HISTORY;
 use vt_proto::layouts::LAYOUTS;
 use vt_proto::row_moves::ROW_MOVES;
@@ -167,13 +168,14 @@ pub(crate) fn app_account(password: &str) -> Option<Vec<String>> {
 }
 
 /// The internal tables that the routers' own account uses, with its privileges on each.
-pub(crate) const APP_TABLES: [(&str, &str); 7] = [
+pub(crate) const APP_TABLES: [(&str, &str); 8] = [
     (DECISIONS, "SELECT, INSERT, UPDATE"),
     (GATE, "SELECT, INSERT, UPDATE"),
     (ROW_MOVES, "SELECT, INSERT, UPDATE"),
     (COMMIT_MARKS, "SELECT, INSERT, UPDATE"),
     (LAYOUTS, "SELECT"),
     (KEY_HISTORY, "SELECT, INSERT, UPDATE"),
+    (DEFINITION_VERSION, "SELECT, INSERT, UPDATE"),
     ("events", "SELECT"),
 ];
 

@@ -8,12 +8,13 @@ use vt_proto::atomic_commit::SCHEMA;
 use vt_proto::key_history::{CLOCK, KEY_HISTORY, Key};
 
 use super::Recovery;
+use super::ddl_watch::ddl_count;
 use crate::mysqld::admin_conn::{AdminConn, AdminError};
 
 const PERIOD: Duration = Duration::from_secs(1);
 /// The pause is at least this many times as long as reading the keys took, which is slow for very many tables.
 const PAUSE_FACTOR: u32 = 30;
-/// The keys are also read this often, because DDL in a stored program or a prepared statement is not counted.
+/// The keys are also read this often, because the end of DDL in a stored program or a prepared statement is not counted.
 const PERIOD_WITHOUT_DDL: Duration = Duration::from_mins(5);
 const TIME_MAX: Duration = Duration::from_mins(2);
 const KEPT: Duration = Duration::from_hours(24 * 90);
@@ -56,16 +57,8 @@ async fn look(
         Some((conn, last)) => (conn, Some(last)),
         None => (recovery.connect().await?, None),
     };
-    let sql = format!(
-        "SELECT {CLOCK}, CAST(COALESCE(SUM(count_star), 0) AS UNSIGNED) FROM performance_schema.events_statements_summary_global_by_event_name \
-         WHERE event_name IN ('statement/sql/create_table', 'statement/sql/alter_table', 'statement/sql/rename_table', \
-         'statement/sql/drop_table', 'statement/sql/create_index', 'statement/sql/drop_index', 'statement/sql/drop_db')"
-    );
-    let (time_us, ddl_count) = conn
-        .rows::<(u64, u64)>(&sql)
-        .await?
-        .pop()
-        .unwrap_or_default();
+    let time = conn.rows::<u64>(&format!("SELECT {CLOCK}")).await?.pop();
+    let (time_us, ddl_count) = (time.unwrap_or_default(), ddl_count(&mut conn).await?);
     let read = match last {
         Some(last) if last.ddl_count == ddl_count && last.read.elapsed() < PERIOD_WITHOUT_DDL => {
             last.read

@@ -1,11 +1,11 @@
-//! The tables of atomic commits, of moved rows, of former keys and of the fence for routers. They are replicated like the data.
+//! The tables of atomic commits, of moved rows, of former keys, and those that routers watch. They are replicated like the data.
 
 use std::time::Duration;
 
 use vt_proto::atomic_commit::{DECISIONS, GATE, SCHEMA};
 use vt_proto::layouts::{self, LAYOUTS};
 use vt_proto::row_moves::MoveCounter;
-use vt_proto::{commit_marks, key_history};
+use vt_proto::{commit_marks, definition_version, key_history};
 
 use crate::mysqld::{
     admin_conn::{AdminConn, AdminError},
@@ -49,6 +49,7 @@ async fn create(conn: &mut AdminConn) -> Result<(), AdminError> {
         MoveCounter::create_table(),
         commit_marks::create_table(),
         key_history::create_table(),
+        definition_version::create_table(),
         layouts::create_table(),
     ] {
         conn.execute_within(&statement, CREATE_LIMIT).await?;

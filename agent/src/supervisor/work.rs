@@ -187,6 +187,9 @@ async fn change_schema(
     };
     // Restore the default lock timeout: any lock on the `schema_changes` table is released eventually.
     wait_for_locks(conn, "DEFAULT").await?;
+    // The table is missing only on a new server, of which no router knows a version.
+    let raise = vt_proto::definition_version::raise();
+    conn.execute_within(&raise, ACKNOWLEDGED_LIMIT).await.ok();
     let (state, error) = match failure {
         None => ("done", "NULL".to_owned()),
         Some(text) => {

@@ -1,5 +1,5 @@
-//! Asks a router to check each sharded keyspace for duplicate ids, unreachable rows and shards that differ, and passes
-//! the results to the monitor.
+//! Asks a router to check each keyspace for duplicate ids, unreachable rows, shards that differ and unsafe programs, and
+//! passes the results to the monitor.
 
 use std::{sync::Arc, time::Duration};
 
@@ -38,11 +38,11 @@ pub struct TableAudit {
     turn: Arc<Mutex<()>>,
 }
 
-/// The keyspaces with several shards whose replica sets all have a primary.
+/// The keyspaces whose replica sets all have a primary.
 fn checks(core: &Core, status: &NodeStatus) -> Vec<(KeyspaceName, DefinitionCheck)> {
     let state = core.state();
     let check = |name: &KeyspaceName| {
-        let (vschema, _) = intent::vschema_change(state, name, &[], false)?;
+        let (vschema, _) = intent::vschema_change(state, name, &[], false).unwrap_or_default();
         let mut sets = state
             .shards_in(name)
             .map(|it| state.replica_sets.get(&it.value.replica_set));

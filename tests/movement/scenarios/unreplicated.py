@@ -190,6 +190,22 @@ def stored_programs_and_tables_are_checked_against_each_other(stage: Stage) -> N
     cases.finish()
 
 
+@scenario(343)
+def a_program_that_no_router_has_checked_is_a_finding(stage: Stage) -> None:
+    name, admin = stage.keyspace(), stage.admin()
+    stage.application(name).run("CREATE TABLE t (id INT PRIMARY KEY, third DOUBLE AS (id / 3) STORED)", "CREATE PROCEDURE harmless() DELETE FROM t")
+    admin.run(f"CREATE PROCEDURE {name}.p() BEGIN SET div_precision_increment = 9; INSERT INTO t (id) VALUES (1); END")
+
+    def doctor() -> str:
+        return stage.cluster.run_vtctl("doctor").stdout
+
+    until("there is a finding", lambda: "program-unsafe" in doctor())
+    contains(doctor(), f"{name}.p ", "div_precision_increment")
+    equal("harmless" in doctor(), False, "whether the other procedure is named")
+    admin.run(f"DROP PROCEDURE {name}.p")
+    until("the finding has ended", lambda: "program-unsafe" not in doctor())
+
+
 @scenario(345)
 def a_table_that_came_with_local_times_admits_only_writers_in_the_zone_of_the_server(stage: Stage) -> None:
     """A migration or an earlier release can bring such a table."""

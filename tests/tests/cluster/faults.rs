@@ -102,6 +102,10 @@ const ELSEWHERE: &[(FindingId, &str)] = &[
         "tests/tests/cluster/sharded_changes.rs",
     ),
     (
+        FindingId::ProgramUnsafe,
+        "tests/movement/scenarios/unreplicated.py",
+    ),
+    (
         FindingId::KeyUnenforced,
         "tests/tests/cluster/sharded_changes.rs",
     ),

@@ -43,7 +43,9 @@ impl Worker {
                 if chosen.len() > 1
                     || !chosen.is_empty() && named.contains(keyspace) && !range.is_full()
                 {
-                    let mut catalog = self.catalog.for_statement(&snapshot, Some(keyspace), named);
+                    let mut catalog =
+                        self.catalog
+                            .for_role(&snapshot, (Some(keyspace), named), state.role());
                     catalog.chosen = Some(chosen);
                     return Some(catalog);
                 }
@@ -56,6 +58,6 @@ impl Worker {
         {
             return None;
         }
-        Some(self.catalog.for_statement(&snapshot, own, named))
+        Some(self.catalog.for_role(&snapshot, (own, named), state.role()))
     }
 }

@@ -92,7 +92,7 @@ impl StatementCatalog {
     }
 
     /// Picks a shard to ask for metadata that all shards have, such as columns. It avoids replica sets without a
-    /// primary and shards that are moving, so that these block nothing else.
+    /// primary and shards that are moving, so that these block nothing else, and prefers the one that has last answered.
     #[must_use]
     pub fn any_shard(&self, keyspace: &str, snapshot: &RoutingSnapshot) -> Option<&Shard> {
         let known = self.find(keyspace)?;
@@ -100,9 +100,10 @@ impl StatementCatalog {
         let moves =
             |shard: &Shard| moving.is_some_and(|it| it.moving_schemas.contains(&shard.schema));
         let all = known.shards.iter().zip(&*known.targets);
-        Some(
-            all.min_by_key(|(shard, it)| (!is_open(snapshot, it), moves(shard)))?
-                .0,
-        )
+        let is_usual = |shard: &Shard| known.validity.set() == Some(shard.set);
+        let rank = |(shard, target): &(&Shard, &Target)| {
+            (!is_open(snapshot, target), moves(shard), !is_usual(shard))
+        };
+        Some(all.min_by_key(rank)?.0)
     }
 }

@@ -3,7 +3,6 @@
 use std::cell::RefCell;
 use std::rc::Rc;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Instant;
 
 use vt_planner::sharding::{Part, Sequence, Template};
@@ -11,7 +10,7 @@ use vt_proto::epoch::Revision;
 use vt_proto::routing::KeyspaceRoute;
 use vt_sql::{LexOptions, syntax::Modes};
 
-use super::{CatalogCache, HashMap, Names, StatementCatalog, TABLE_TIME_MAX, TEMPLATES_MAX};
+use super::{CatalogCache, HashMap, Names, StatementCatalog, TEMPLATES_MAX};
 use crate::pool::place::Target;
 use crate::pool::settings::Settings;
 use crate::state::State;
@@ -42,6 +41,7 @@ pub struct CachedPlan {
     /// The table definitions that it relies on expire with this revision, and at this time.
     revision: Revision,
     until: Instant,
+    is_of_replicas: bool,
 }
 
 impl CachedPlan {
@@ -91,9 +91,10 @@ impl CatalogCache {
             targets: Rc::clone(&known.targets),
             modes: dialect.1,
             settings: RefCell::new(Rc::clone(&state.common.settings)),
-            counts: (known.ddl_count, self.changes.get()),
+            counts: (known.notices, self.changes.get()),
             revision: known.revision,
-            until: known.since + TABLE_TIME_MAX,
+            until: known.validity.until,
+            is_of_replicas: known.is_of_replicas,
         })
     }
 
@@ -101,7 +102,7 @@ impl CatalogCache {
     /// is up to date, and that the keyspace's routing and the lexer options are unchanged.
     #[inline]
     pub fn still_has(&self, plan: &CachedPlan, state: &State, now: Instant) -> bool {
-        let counts = (self.ddl_count.load(Ordering::Acquire), self.changes.get());
+        let counts = (self.notices.count(), self.changes.get());
         let mut settings = plan.settings.borrow_mut();
         if !Rc::ptr_eq(&settings, &state.common.settings) {
             if state.modes() != plan.modes {
@@ -111,7 +112,8 @@ impl CatalogCache {
         }
         let account = state.common.account.as_ref();
         plan.counts == counts
-            && now <= plan.until
+            && now < plan.until
+            && (!plan.is_of_replicas || state.role().only_reads_replicas())
             && account.is_some_and(|it| it.snapshot.version.revision == plan.revision)
     }
 

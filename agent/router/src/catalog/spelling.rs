@@ -45,7 +45,7 @@ impl CatalogCache {
             .chain(&mut catalog.named)
             .chain(&mut catalog.sources);
         for place in all.filter(|it| it.route.name.as_str() == keyspace) {
-            let mut known = self.known.borrow_mut();
+            let mut known = self.known(place.is_of_replicas).borrow_mut();
             let cached = known.get_mut(keyspace).filter(|it| Rc::ptr_eq(it, place));
             if let Some(vschema) = &mut Rc::make_mut(place).vschema {
                 Arc::make_mut(vschema).name_case = Some(case);

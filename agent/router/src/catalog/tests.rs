@@ -32,8 +32,8 @@ fn shop(sets: [&str; 2]) -> Arc<KeyspaceRoute> {
 #[test]
 fn a_plan_from_before_a_move_selects_a_schema_that_its_replica_set_has() {
     let (cache, snapshot) = (CatalogCache::default(), RoutingSnapshot::default());
-    cache.learn(&snapshot, &shop(["new", "old"]), Revision(1));
-    cache.learn(&snapshot, &shop(["new", "new"]), Revision(2));
+    cache.learn(&snapshot, &shop(["new", "old"]), false);
+    cache.learn(&snapshot, &shop(["new", "new"]), false);
     for (set, expected) in [("old", "shop$80_"), ("new", "shop$_80")] {
         let number = cache.number(&set.parse().unwrap());
         assert_eq!(&*cache.home(number, "shop$80_").unwrap().schema, expected);
@@ -67,7 +67,7 @@ fn expired_tables_are_read_ahead_once_several_others_were_needed() {
         for table in tables.chunks(1) {
             cache.learn_columns(&mut catalog, "shop", table, Vec::new());
         }
-        cache.expired_tables("shop", b"i").concat()
+        cache.expired_tables(("shop", b"i"), Role::Primary).concat()
     };
     assert_eq!(learn(&snapshot, b"abcdefghijk"), b"");
     snapshot.version.revision = Revision(2);

@@ -20,7 +20,7 @@ use crate::backend::Failure;
 use crate::backend::own_account::{if_table_exists, number};
 
 /// The most problems reported at once. Further ones are found after these are fixed.
-const PROBLEMS_MAX: usize = 20;
+pub(super) const PROBLEMS_MAX: usize = 20;
 
 fn text(sql: &[u8]) -> String {
     String::from_utf8_lossy(sql).into_owned()

@@ -5,11 +5,13 @@ use std::collections::BTreeSet;
 use vt_planner::ddl::{Changes, Program, Programs};
 use vt_planner::sharding::{Keys, Shard};
 use vt_proto::key_history::keyspace_of;
+use vt_proto::wire::TableProblem;
 use vt_sql::ddl::{DdlStatement, Divergence, settings_of_expressions, settings_of_program};
 use vt_sql::{LexOptions, cursor::Cursor};
 use vt_vschema::CompiledKeyspace;
 use vt_wire::error_code::{NOT_SUPPORTED_YET, sql_state};
 
+use super::audit::PROBLEMS_MAX;
 use super::facts::text;
 use super::former_keys::{may_end_keys, note_keys};
 use super::parents::open_parents;
@@ -90,7 +92,10 @@ impl Inspector<'_> {
     pub async fn check_for_programs(&self, sql: &[u8], lex: &LexOptions) -> Result<(), Failure> {
         let statement = DdlStatement::parse(sql, lex);
         match Program::of(&statement) {
-            Some(program) => self.check_new_program(&program).await,
+            Some(program) if program.kind == "trigger" => {
+                self.check_program(&program, &self.programs().await?).await
+            }
+            Some(program) => self.check_program(&program, &Programs::default()).await,
             None => {
                 self.check_new_expressions(&statement).await?;
                 let changes = Changes::read(sql, lex);
@@ -170,14 +175,33 @@ impl Inspector<'_> {
         Ok(())
     }
 
-    /// Checks a new program's DELETEs and settings, and the named locks that a trigger takes.
-    async fn check_new_program(&self, program: &Program) -> Result<(), Failure> {
+    /// The programs that would be refused if they were new. An earlier release or a migration can have brought them.
+    pub(super) async fn unsafe_programs(&self) -> Result<Vec<TableProblem>, Failure> {
+        let (programs, mut problems) = (self.programs_at(&self.first, false).await?, Vec::new());
+        for program in programs.all.iter().filter(|it| it.kind != "view") {
+            match self.check_program(program, &programs).await {
+                Err(Failure::Answer(error)) if error.code() == NOT_SUPPORTED_YET => {
+                    problems.push(TableProblem {
+                        table: program.name.clone(),
+                        message: error.to_string().replace("vitrail: ", ""),
+                        is_of_program: true,
+                        ..TableProblem::default()
+                    });
+                }
+                checked => checked?,
+            }
+        }
+        problems.truncate(PROBLEMS_MAX);
+        Ok(problems)
+    }
+
+    /// Checks a program's DELETEs and settings, and the named locks that a trigger takes, also in the other `programs`.
+    async fn check_program(&self, program: &Program, programs: &Programs) -> Result<(), Failure> {
         self.check_deletions_of(program, &[]).await?;
         self.check_settings_of(program).await?;
         if program.kind != "trigger" {
             return Ok(());
         }
-        let programs = self.programs().await?;
         let called = programs.reach(program).routines;
         let called = programs.all.iter().filter(|it| called.contains(&it.name));
         let (bodies, options) = (called.chain([program]), LexOptions::default());

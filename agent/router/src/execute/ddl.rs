@@ -226,7 +226,8 @@ impl DdlRun<'_, '_> {
         }
         // DDL on temporary tables does not commit, and other routers need not be told of it.
         if ddl.commits && !ddl.has_rows {
-            announce_ddl(self.executor.shared).await;
+            let Executor { worker, shared, .. } = self.executor;
+            Box::pin(announce_ddl(worker, shared, vec![ddl.keyspace.clone()])).await;
         }
         Ok(match result? {
             (_, Some(changes)) => Reply::Changed(changes, sequence),

@@ -5,8 +5,8 @@ use vt_planner::sharding::{IdSpacing, Part, Plan, Refusal, Route, with_shared_lo
 use vt_sql::{Kind, LexOptions, Lexer, Show, Statement, TokenKind, Traits, classify};
 use vt_wire::error_code::SYNTAX_ERROR;
 
+use super::confirm::confirm_definitions;
 use super::ddl::{Ddl, DdlPlanner};
-
 use super::metadata::{MetadataQuery, reads_metadata};
 use super::spelling::check_name_charset;
 use super::targeted::plan_targeted;
@@ -122,6 +122,9 @@ impl Executor<'_> {
         let refuse = |what: &str| Err(Refusal::Construct(what.to_owned()).into());
         if !is_of_session(&statement.kind) || matches!(statement.kind, Kind::Set(_) | Kind::Do) {
             check_name_charset(self.state, sql)?;
+        }
+        if !is_of_session(&statement.kind) {
+            confirm_definitions(self.own_account(), catalog).await;
         }
         let is_ddl = matches!(statement.kind, Kind::Ddl | Kind::Maintenance);
         if is_ddl || statement.kind == Kind::Show(Show::TableLike) {

@@ -14,6 +14,7 @@ use vt_wire::Capabilities;
 use vt_wire::result_set::{TextResult, parse_row};
 use vt_wire::scanner::Summary;
 
+use super::confirm::needs_primary;
 use super::hints::{with_hint, without_size_limit};
 use super::moves::Watcher;
 use super::planner_thread::PlannerRun;
@@ -103,7 +104,8 @@ impl Servers for Executor<'_> {
         // In the client's transaction, the query would open its snapshot too early.
         let is_clients = self.state.is_in_transaction() || !self.state.is_autocommit();
         let user = self.state.known_user();
-        if is_clients || user.is_some_and(|it| it.has_table_grants()) {
+        if is_clients || user.is_some_and(|it| it.has_table_grants()) || needs_primary(self, shard)
+        {
             let part = Part::new(shard.set, NEUTRAL_SCHEMA.to_owned(), sql);
             return self.query_as_router(&part).await;
         }
@@ -148,7 +150,9 @@ impl Servers for Executor<'_> {
         if catalog.is_private || hides_columns(self.state) {
             return Vec::new();
         }
-        self.worker.catalog.expired_tables(keyspace, table)
+        self.worker
+            .catalog
+            .expired_tables((keyspace, table), self.state.role())
     }
 
     fn add_columns(

@@ -17,7 +17,7 @@ use crate::analysis::statements_with_text;
 use crate::backend::own_account::if_table_exists;
 use crate::backend::{Failure, Worker};
 use crate::catalog::is_sharded;
-use crate::definitions::Inspector;
+use crate::definitions::{Inspector, announce_ddl, may_outdate};
 use crate::error::RouterError;
 use crate::execute::{Executor, Reply, run_yielding};
 use crate::state::{Database, Role, State, variables::DdlStrategy};
@@ -63,12 +63,13 @@ fn needs_copy(error: &RouterError) -> bool {
     ALGORITHM_REFUSALS.contains(&error.code()) && !error.to_string().contains("(done in ")
 }
 
-/// Whether the router must handle this ALTER when it runs: to run it online, or to check for replica divergence.
+/// Whether the router must handle this ALTER when it runs: to run it online, to check it, or to announce it.
 pub fn watches_alter(worker: &Worker, state: &State, sql: &[u8]) -> bool {
     keyspace_for_online(worker, state, sql).is_some()
         || !divergences(state, sql).is_empty()
         || events::keyspace_of(state, sql).is_some()
-        || classify(sql, &state.common.lex).kind == Kind::Ddl && programs::may_need_check(sql)
+        || classify(sql, &state.common.lex).kind == Kind::Ddl
+            && (programs::may_need_check(sql) || may_outdate(worker, sql, &state.common.lex))
 }
 
 /// Whether a multi-statement query may contain an ALTER or a write that the router must run online or check first.
@@ -193,7 +194,7 @@ impl OnlineAlter<'_, '_> {
         let (migrations, process) = (Migrations::of(self.executor), &self.executor.state.process);
         let switches = vitess.is_none_or(|(postpones, _)| !postpones);
         let (id, warnings) = migrations
-            .start_workflow(keyspace, statement, switches)
+            .start_workflow(keyspace.clone(), statement, switches)
             .await?;
         if vitess.is_some() {
             return Ok(Some(uuid_row(id)));
@@ -202,7 +203,7 @@ impl OnlineAlter<'_, '_> {
         let outcome = migrations.wait_for_workflow(id).await;
         process.set_state("");
         outcome?;
-        crate::definitions::announce_ddl(self.executor.shared).await;
+        announce_ddl(self.executor.worker, self.executor.shared, vec![keyspace]).await;
         Ok(Some(LocalReply::Changed(warnings)))
     }
 

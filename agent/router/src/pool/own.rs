@@ -46,16 +46,21 @@ impl Pool {
         Some(last.insert(closed).answer.as_ref()?.0.clone())
     }
 
-    /// Runs statements with the routers' own account, and ignores their results and errors.
-    pub async fn try_each(&self, endpoint: &Endpoint, statements: Vec<String>) {
+    /// Runs statements with the routers' own account, and returns the rows of each that did not fail. `None` if the server
+    /// did not answer.
+    pub async fn try_each(
+        &self,
+        endpoint: &Endpoint,
+        statements: Vec<String>,
+    ) -> Option<Vec<Option<Vec<Vec<String>>>>> {
         let all = async {
-            let mut connection = self.open_own(endpoint).await?;
+            let (mut connection, mut results) = (self.open_own(endpoint).await?, Vec::new());
             for sql in &statements {
-                connection.rows(sql).await.ok();
+                results.push(connection.rows(sql).await.ok());
             }
-            Some(())
+            Some(results)
         };
-        timeout(CONNECT_TIME_MAX, all).await.ok();
+        timeout(CONNECT_TIME_MAX, all).await.ok()?
     }
 
     /// Outside the pool's limit, because the transactions that a switch waits for may have all its connections.

@@ -28,6 +28,7 @@ use crate::analysis::reports::keep_reports;
 use crate::analysis::{Analysis, analyse};
 use crate::backend::sink::Goal;
 use crate::backend::{Failure, PreparedUse, Request};
+use crate::definitions::may_outdate;
 use crate::error::RouterError;
 use crate::execute::has_limits;
 use crate::local::LocalReply;
@@ -171,6 +172,7 @@ impl Session {
             .check_rights(needs, &request.schemas, sql)?;
         if request.traits.contains(Traits::IMPLICIT_COMMIT) {
             self.admission().check_workflows(&request.schemas, sql)?;
+            request.outdates = may_outdate(&self.worker, sql, &self.state.common.lex);
         }
         if is_read_anew {
             self.check_reading(id)?;

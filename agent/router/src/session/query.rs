@@ -22,6 +22,7 @@ use crate::analysis::{
 };
 use crate::backend::user_variable::read_variable;
 use crate::backend::{Request, Worker};
+use crate::definitions::may_outdate;
 use crate::error::RouterError;
 use crate::execute::{ConsistentSnapshot, fetch_counts, has_limits};
 use crate::local::alter::watches_one_of;
@@ -371,8 +372,10 @@ impl Session {
         let target = target.or_else(|| target_of_diagnostics(&self.transaction, &analysis));
         let (length, uploads) = (incoming.text().len(), analysis.uploads);
         let xa = XaStatement::of(&analysis.first, incoming.text(), &self.state.common.lex);
+        let outdates = is_ddl && may_outdate(&self.worker, incoming.text(), &self.state.common.lex);
         let mut request = Request::new(std::mem::take(&mut incoming.wire), Answer::Results);
         request.describe(&analysis);
+        request.outdates = outdates && !uploads;
         request.ends_transaction = self.state.end_here(request.ends_transaction);
         (request.only_ends, request.uploads) = (request.only_ends && is_alone, uploads);
         (request.digest, request.target, request.names) = (Some(digest), target, names);
@@ -393,6 +396,7 @@ impl Session {
     ) -> Handled {
         if !self.transaction.is_distributed() {
             let reply = engine::run_as_innodb(&mut self.executor(), &mut request, kind).await?;
+            self.announce(&request).await;
             return self.reply(reply, sequence).await;
         }
         // The statement's implicit commit spans several replica sets.

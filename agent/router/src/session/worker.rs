@@ -32,7 +32,7 @@ pub fn new_worker(
         sampler: shared.tracing.clone().map(Sampler::new),
         shunned: Default::default(),
         strangers: Default::default(),
-        catalog: CatalogCache::new(Arc::clone(&shared.ddl_count)),
+        catalog: CatalogCache::new(Arc::clone(&shared.notices)),
         habits: Default::default(),
         statements: Default::default(),
         side: None,

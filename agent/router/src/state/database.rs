@@ -16,6 +16,11 @@ pub enum Role {
 
 impl Role {
     #[must_use]
+    pub fn only_reads_replicas(self) -> bool {
+        matches!(self, Self::Replica | Self::Rdonly)
+    }
+
+    #[must_use]
     pub fn name(self) -> &'static str {
         match self {
             Self::Primary => "primary",

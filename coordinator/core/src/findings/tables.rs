@@ -1,4 +1,4 @@
-//! Findings about the tables of sharded keyspaces, from a router's latest check.
+//! Findings about the tables and stored programs of keyspaces, from a router's latest check.
 
 use std::collections::BTreeMap;
 
@@ -26,9 +26,18 @@ pub fn table_findings(state: &State, problems: &TableProblems) -> Vec<Finding> {
             has_doubled_ids,
             is_unenforced_key,
             differs_between_shards,
+            is_of_program,
         } in problems
         {
-            let (id, sentence, next_step) = if *differs_between_shards {
+            let (id, sentence, next_step) = if *is_of_program {
+                (
+                    FindingId::ProgramUnsafe,
+                    format!(
+                        "the stored program {keyspace}.{table} would be refused today: {message}"
+                    ),
+                    "Create it again as described, then run `vtctl replica-set check` and take a backup",
+                )
+            } else if *differs_between_shards {
                 (
                     FindingId::ShardsDiffer,
                     format!("{keyspace}.{table} is not the same in all shards: {message}"),

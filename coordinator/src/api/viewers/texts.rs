@@ -31,9 +31,8 @@ pub fn finding(finding: &Finding) -> Finding {
         | SwitchUnverified | TableCacheShort | TablesNotCopied | TabletSilent
         | TransactionsLost | VersionMixed | WorkflowStopped => (sentence.clone(), next_step),
         AccountRefused | BackupTrouble | Blocked | IdsDoubled | KeyUnenforced | MysqldDown
-        | NoPrimary | QueryRule | ReplicationStopped | RestoreGap | RowsHidden | WritesWait => {
-            (up_to(sentence, ": "), next_step)
-        }
+        | NoPrimary | ProgramUnsafe | QueryRule | ReplicationStopped | RestoreGap | RowsHidden
+        | WritesWait => (up_to(sentence, ": "), next_step),
         // The advice of these two findings is hidden, because it names the user who holds a lock.
         Lag => (sentence.clone(), ASK_AN_OPERATOR),
         LockWait => (up_to(sentence, "; "), ASK_AN_OPERATOR),

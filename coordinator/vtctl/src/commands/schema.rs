@@ -134,6 +134,10 @@ pub async fn run(Command::Apply(arguments): Command, global: &Global) -> anyhow:
         },
     };
     run.all(&statements).await?;
+    if !arguments.no_wait && !arguments.postpone {
+        // After this, even a router that is cut off from the coordinators uses the new definitions.
+        tokio::time::sleep(vt_proto::definition_version::LEASE).await;
+    }
     let change = Change {
         statements,
         ..run.change

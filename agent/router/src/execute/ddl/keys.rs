@@ -166,7 +166,8 @@ impl KeyValidator<'_, '_, '_> {
         if unique.is_empty() && foreign.is_empty() {
             return Ok(());
         }
-        announce_ddl(self.run.executor.shared).await;
+        let (executor, keyspace) = (&self.run.executor, self.run.ddl.keyspace.clone());
+        announce_ddl(executor.worker, executor.shared, vec![keyspace]).await;
         let Err(failure) = self.validate(&facts, &unique, &foreign).await else {
             return Ok(());
         };

@@ -16,6 +16,7 @@ use crate::analysis::analyse;
 use crate::backend::Failure;
 use crate::backend::internal::server_error;
 use crate::catalog::is_sharded;
+use crate::definitions::{announce_ddl, may_outdate};
 use crate::error::{LOCK_WAIT_TIMEOUT, RouterError};
 use crate::execute::requests::unsharded_target;
 use crate::execute::{Executor, Reply, ServerStatement};
@@ -93,12 +94,16 @@ async fn run(
     let snapshot = executor.worker.topology.load();
     let has_shards = snapshot.keyspace(keyspace).is_some_and(is_sharded);
     let Some(catalog) = executor.catalog_for(&analysis).filter(|_| has_shards) else {
+        let outdates = may_outdate(executor.worker, sql, &executor.state.common.lex);
         let is_elsewhere = keyspace != executor.state.database_name();
         let target = unsharded_target(executor.worker, &[keyspace.to_owned()]);
         let (target, sql) = (target.filter(|_| is_elsewhere), sql.to_vec());
         let (_, answer) = patience
             .ask(executor, &ServerStatement { target, sql })
             .await?;
+        if outdates {
+            announce_ddl(executor.worker, executor.shared, vec![keyspace.to_owned()]).await;
+        }
         return Ok(Reply::Packets(answer));
     };
     let mut ddl = executor

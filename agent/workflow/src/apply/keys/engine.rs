@@ -211,6 +211,9 @@ impl<K: CopyKind> Engine<'_, K> {
                 report.switched = Some(copier.state.switched);
                 report.switch_gtid.clone_from(&copier.state.switch_gtid);
                 report.locked_ms = locked.as_millis() as u64;
+                // For routers without a coordinator. If it fails, the agent does it a moment later.
+                let raise = vt_proto::definition_version::raise();
+                copier.session.run(&raise).await.ok();
             }
         }
         process.publish();
