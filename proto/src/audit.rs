@@ -200,6 +200,7 @@ words! {
         KeyUnenforced = "key-unenforced",
         ShardsDiffer = "shards-differ",
         ProgramUnsafe = "program-unsafe",
+        CommitTorn = "commit-torn",
         SharedAccount = "shared-account",
         CoordinatorMissing = "coordinator-missing",
         CertificateSoon = "certificate-soon",

@@ -5,6 +5,10 @@ use crate::atomic_commit::{SCHEMA, literal};
 use crate::ids::ReplicaSetName;
 
 pub const COMMIT_MARKS: &str = "commit_marks";
+/// In place of a connection, a correction has this number plus its time in seconds.
+const CORRECTION: u64 = 1 << 62;
+/// For so long, a correction is not folded, and is a finding.
+const CORRECTION_SECONDS: u64 = 24 * 3_600;
 
 #[must_use]
 pub fn create_table() -> String {
@@ -38,6 +42,28 @@ pub fn add<'a>(
     }))
 }
 
+/// The write that makes two sums equal again, after a part of a commit was lost for good.
+#[must_use]
+pub fn correct(own: &ReplicaSetName, peer: &ReplicaSetName, marks: u64) -> String {
+    let [own, peer] = [own, peer].map(|it| literal(it.as_str()));
+    combine(
+        [format!(
+            "({own}, {peer}, {CORRECTION} + UNIX_TIMESTAMP(), {marks})"
+        )]
+        .into_iter(),
+    )
+}
+
+/// The query for the recent corrections on a replica set: the other one's name, and the latest time in UTC.
+#[must_use]
+pub fn corrections(own: &ReplicaSetName) -> String {
+    format!(
+        "SELECT peer, TIMESTAMP '1970-01-01 00:00:00' + INTERVAL MAX(connection) - {CORRECTION} SECOND FROM {SCHEMA}.{COMMIT_MARKS} \
+         WHERE own = {} AND connection > {CORRECTION} GROUP BY peer",
+        literal(own.as_str())
+    )
+}
+
 /// The query for the sums of a replica set, by the names of these others. It opens the transaction's snapshot.
 pub fn sums<'a>(own: &ReplicaSetName, peers: impl Iterator<Item = &'a ReplicaSetName>) -> String {
     format!(
@@ -53,6 +79,7 @@ pub fn sums<'a>(own: &ReplicaSetName, peers: impl Iterator<Item = &'a ReplicaSet
 pub fn left_rows() -> String {
     format!(
         "SELECT CONCAT('x''', HEX(own), ''', x''', HEX(peer), ''''), connection, mark FROM {SCHEMA}.{COMMIT_MARKS} WHERE connection > 0 \
+         AND connection < {CORRECTION} + UNIX_TIMESTAMP() - {CORRECTION_SECONDS} \
          AND connection NOT IN (SELECT processlist_id FROM performance_schema.threads WHERE processlist_id IS NOT NULL) LIMIT 2000"
     )
 }

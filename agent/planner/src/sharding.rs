@@ -50,7 +50,7 @@ pub use catalog::column::{Column, ColumnKind};
 pub use catalog::details::{Details, NEUTRAL_SCHEMA, Trigger, View};
 pub use catalog::keys::{ForeignKey, Keys, UniqueKey};
 pub use catalog::sequence::{COUNTER_COLUMNS, COUNTER_TABLE, IdSpacing, Sequence, SequenceKind};
-pub use catalog::{Catalog, Isolation, Keyspace, Owners, Shard};
+pub use catalog::{Catalog, Isolation, Keyspace, Owners, PlainReads, Shard};
 pub use chosen_shard::check_in_shard;
 pub use keys::validation::KeyScan;
 pub use limits::{KeyLimits, ROWS_ASKED_MAX, ROWS_WORTH_A_PROBE, SHIPPED_BYTES_MAX};

@@ -21,6 +21,7 @@ pub mod neighbours;
 mod not_run;
 pub mod own_account;
 mod preparation;
+pub mod prologue;
 pub mod reads;
 pub mod relay;
 pub mod renamed;
@@ -214,6 +215,7 @@ pub struct Request {
     pub origins: Option<Origins>,
     /// Set if the short path has already found the connection for the first attempt.
     pub begun: Option<Box<Begun>>,
+    pub prologue: Option<Box<prologue::Prologue>>,
 }
 
 /// How far the short path has come with a request.
@@ -261,6 +263,7 @@ impl Request {
             names: None,
             origins: None,
             begun: None,
+            prologue: None,
         }
     }
 

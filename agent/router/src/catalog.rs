@@ -25,8 +25,8 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use vt_planner::sharding::{
-    Column, Details, IdSpacing, Isolation, Keys, NewIds, Owners, SHIPPED_BYTES_MAX, Sequence,
-    Shard, Skeleton, Template,
+    Column, Details, IdSpacing, Isolation, Keys, NewIds, Owners, PlainReads, SHIPPED_BYTES_MAX,
+    Sequence, Shard, Skeleton, Template,
 };
 use vt_proto::epoch::Revision;
 use vt_proto::ids::ReplicaSetName;
@@ -184,7 +184,7 @@ impl CatalogCache {
             has_wide_charset: false,
             has_snapshot: true,
             has_older_snapshot: false,
-
+            plain_reads: PlainReads::Unchecked,
             may_scatter: true,
             may_claim_rows: false,
             repeats_upserts: false,
@@ -476,7 +476,7 @@ pub struct StatementCatalog<K = Rc<CachedKeyspace>, T = OwnThread> {
     pub has_wide_charset: bool,
     pub has_snapshot: bool,
     pub has_older_snapshot: bool,
-
+    pub plain_reads: PlainReads,
     pub may_scatter: bool,
     pub may_claim_rows: bool,
     pub repeats_upserts: bool,

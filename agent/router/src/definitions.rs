@@ -352,6 +352,9 @@ async fn verdict(
     }
     if check.is_audit {
         verdict.problems = inspector.unsafe_programs().await?;
+        verdict
+            .problems
+            .extend(audit::torn_commits(&inspector).await?);
     }
     let Some(vschema) = compile(&check.vschema) else {
         return Ok(verdict);

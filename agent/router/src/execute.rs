@@ -321,16 +321,19 @@ impl Executor<'_> {
             changes.affected_rows = 0;
             return Ok(Reply::Changed(changes, sequence));
         }
-        let is_padded = zerofill::Widths::of(self.context.origins.as_ref(), is_binary).is_some();
         let mut sender = RowSender {
             executor: self,
             is_binary,
             sequence,
         };
-        let tried = sender.try_first_rows((catalog, sql), &mut plan);
-        if let Some(reply) = Box::pin(tried).await? {
+        if plan.rows_expected.is_some()
+            && let Some(reply) =
+                Box::pin(sender.try_first_rows((catalog, sql, analysis), &mut plan)).await?
+        {
             return Box::pin(self.count_offset(reply, &plan.route, sql)).await;
         }
+        let origins = sender.executor.context.origins.as_ref();
+        let is_padded = zerofill::Widths::of(origins, is_binary).is_some();
         // Without a LIMIT, each server applies `sql_select_limit` only to its own rows, so limit the total here.
         let rows_max = |parts: &[Part]| {
             if parts.len() > 1 && catalog.chosen.is_none() {

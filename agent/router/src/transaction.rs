@@ -10,6 +10,7 @@ mod characteristics;
 mod commit;
 mod crossing;
 mod gates;
+mod meanwhile;
 mod moves;
 mod named_locks;
 mod opening;
@@ -74,6 +75,8 @@ pub struct Transaction {
     suspended: Option<Box<Suspended>>,
     /// The router began the transaction for one statement, without the client's knowledge.
     is_implicit: bool,
+    /// The statement is run again if its snapshots differ.
+    pub may_repeat: bool,
     /// The replica set that the transaction has written to, with `transaction_mode = 'single'`.
     writer: Option<ReplicaSetName>,
     /// Counts the XA branches of the session, so that each has its own name.

@@ -154,6 +154,7 @@ impl OneServer {
         self.world.rows_worth_a_probe = [Some(0), Some(1), Some(3), None][sql.len() % 4];
         self.world.key_limits = KEY_LIMITS[sql.len() % KEY_LIMITS.len()];
         self.world.may_shorten_pages = true;
+        self.world.plain_reads = Some(vt_planner::sharding::PlainReads::OfPrimaries);
         self.plan_and_run(sql).await
     }
 

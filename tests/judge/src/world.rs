@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use vt_planner::sharding::{
-    Catalog, Column, Details, KeyLimits, Keys, Keyspace, ROWS_WORTH_A_PROBE, Shard,
+    Catalog, Column, Details, KeyLimits, Keys, Keyspace, PlainReads, ROWS_WORTH_A_PROBE, Shard,
 };
 use vt_vschema::CompiledKeyspace;
 
@@ -41,6 +41,7 @@ pub struct World {
     pub rows_worth_a_probe: Option<u64>,
     pub is_inner_query: bool,
     pub may_shorten_pages: bool,
+    pub plain_reads: Option<PlainReads>,
     /// Whether there is a server to ask for views and triggers. If not, none are assumed to exist.
     pub has_server: bool,
 }
@@ -197,6 +198,10 @@ impl Catalog for World {
 
     fn rows_worth_a_probe(&self) -> u64 {
         self.rows_worth_a_probe.unwrap_or(ROWS_WORTH_A_PROBE)
+    }
+
+    fn plain_reads(&self) -> PlainReads {
+        self.plain_reads.unwrap_or(PlainReads::Unchecked)
     }
 
     fn may_shorten_pages(&self) -> bool {

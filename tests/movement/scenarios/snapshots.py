@@ -9,7 +9,7 @@ import pymysql
 
 from ..bank import Bank, Tellers, require_atomic_commits, transfer
 from ..cluster import MAIN, SECOND
-from ..expect import equal, expect, fails, until
+from ..expect import contains, equal, expect, fails, until
 from ..session import Session
 from ..stage import Stage, scenario
 
@@ -121,6 +121,11 @@ def a_part_that_is_lost_for_good_stops_only_one_reader_and_marks_are_folded(stag
     expect(sums() == before and len(before) == 2, f"the sums were {before}, and are {sums()}")
     equal(stage.application(bank.keyspace).value(TOTAL), 0, "the total")
     equal(len(sums()), 1, "the number of different sums after a read")
+    until("there is a finding", lambda: stage.cluster.run_vtctl("doctor").stdout.count(f"only one of {MAIN} and {SECOND}") == 1)
+    contains(stage.cluster.run_vtctl("doctor").stdout, "commit-torn")
+    # A day passes.
+    admins[0].run("UPDATE vitrail.commit_marks SET connection = connection - 90000 WHERE connection > 1 << 62")
+    until("the finding has ended", lambda: "commit-torn" not in stage.cluster.run_vtctl("doctor").stdout, pause=0.5)
 
 
 @scenario(353)

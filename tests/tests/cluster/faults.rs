@@ -102,6 +102,10 @@ const ELSEWHERE: &[(FindingId, &str)] = &[
         "tests/tests/cluster/sharded_changes.rs",
     ),
     (
+        FindingId::CommitTorn,
+        "tests/movement/scenarios/snapshots.py",
+    ),
+    (
         FindingId::ProgramUnsafe,
         "tests/movement/scenarios/unreplicated.py",
     ),

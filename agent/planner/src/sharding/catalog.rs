@@ -64,6 +64,14 @@ pub enum Isolation {
     Serializable,
 }
 
+/// Whether a query is to see whole transactions, and where it runs.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum PlainReads {
+    Unchecked,
+    OfPrimaries,
+    OfReplicas,
+}
+
 /// The planner's source of information about keyspaces, tables and the session.
 pub trait Catalog {
     /// Looks up a keyspace by name, or returns the session's current one for `None`.
@@ -144,6 +152,10 @@ pub trait Catalog {
     /// Whether an earlier statement of the client's transaction may already have started its InnoDB snapshot.
     fn has_older_snapshot(&self) -> bool {
         false
+    }
+
+    fn plain_reads(&self) -> PlainReads {
+        PlainReads::Unchecked
     }
 
     /// Whether a shard of the keyspace has ever moved to another replica set.

@@ -2,6 +2,7 @@
 //! All rewrites of a statement share one context.
 
 mod allowance;
+pub mod guards;
 mod index;
 pub mod questions;
 

@@ -4,6 +4,7 @@
 pub mod check;
 pub mod checked_table;
 pub mod consistent;
+pub mod whole_reads;
 
 use std::collections::BTreeSet;
 
@@ -18,6 +19,7 @@ use vt_vschema::{
     vindex::{Destination, KeyspaceId, Lookup, ReadLock},
 };
 
+use self::whole_reads::Search;
 use crate::sharding::catalog::Isolation;
 use crate::sharding::catalog::column::ColumnKind;
 use crate::sharding::context::Statement;
@@ -82,24 +84,29 @@ pub fn shards(
         &found.join(&b", "[..]),
         b")",
     ];
-    let rows = ask(statement, used, lookup, sql.concat(), Vec::new()).ok()?;
-    if needs_gaps && rows.len() < BTreeSet::from_iter(&found).len() {
-        return Some(used.shards.clone());
-    }
-    let mut shards: Vec<usize> = rows
-        .iter()
-        .filter_map(|row| id(statement, lookup, row.first()?))
-        .flat_map(|id| {
+    let search = Search {
+        sql: sql.concat(),
+        values: BTreeSet::from_iter(&found).len(),
+    };
+    let entries_min = if needs_gaps { search.values } else { 0 };
+    let ask = |sql| {
+        let rows = ask(statement, used, lookup, sql, Vec::new())?;
+        if rows.len() < entries_min {
+            return Ok(used.shards.clone());
+        }
+        let ids = rows
+            .iter()
+            .filter_map(|row| id(statement, lookup, row.first()?));
+        let shards = ids.flat_map(|id| {
             if is_any_shard(&id) {
                 used.shards.clone()
             } else {
                 owners(used, Destination::One(id))
             }
-        })
-        .collect();
-    shards.sort_unstable();
-    shards.dedup();
-    Some(shards)
+        });
+        Ok(Vec::from_iter(BTreeSet::from_iter(shards)))
+    };
+    whole_reads::shards(statement, (used, lookup), search, ask).ok()
 }
 
 /// Whether the table's rows may be read from an older snapshot than the lookup table. Each replica set has its own

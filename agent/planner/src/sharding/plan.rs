@@ -293,8 +293,8 @@ pub struct Plan {
     /// The AUTO_INCREMENT value of the last row of an INSERT into several shards. MySQL reports it if it generates none.
     pub last_row_id: Option<u64>,
     pub scatter: Scatter,
-    /// Set if the query joins only a table's first rows, and so is correct only if it returns this many rows. Otherwise
-    /// it is planned again, with the actual count in [`Answers::returned`].
+    /// Set if the query joins only a table's first rows, or relies on a lookup, and so is correct only if it returns this many
+    /// rows. Otherwise it is planned again, with the actual count in [`Answers::returned`].
     pub rows_expected: Option<u64>,
     /// If `rows_expected` is set: the answers to the planner's questions, kept for planning the query again.
     pub answers: Answers,

@@ -19,6 +19,7 @@ use crate::sharding::table::RoutedTable;
 
 /// Narrows each table's list of shards to those that the statement can touch.
 pub fn narrow<'a>(statement: &Statement<'a>, all: &mut [RoutedTable<'a>]) -> Result<(), Refusal> {
+    lookup::whole_reads::note_shape(statement);
     for index in 0..all.len() {
         let mut used = all[index].clone();
         limit(statement, all, &mut used);

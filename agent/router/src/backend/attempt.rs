@@ -92,7 +92,10 @@ impl<'a, 's> Exchange<'a, 's> {
                     Ok(prelude) => prelude,
                     Err(attempt) => return attempt,
                 };
-                if request.is_batch || !self.connection.deferred.statements.is_empty() {
+                if request.is_batch
+                    || request.prologue.is_some()
+                    || !self.connection.deferred.statements.is_empty()
+                {
                     return Box::pin(self.run_with_neighbours(request, &prelude, deadline)).await;
                 }
                 Some(0)

@@ -7,14 +7,17 @@ use tokio::time::Instant;
 use vt_sql::Traits;
 use vt_wire::command::{CommandByte, encode, encode_query};
 use vt_wire::packet::put_packet;
+use vt_wire::result_set::TextResult;
 use vt_wire::scanner::Answer;
 
 use super::Request;
 use super::attempt::{Attempt, Exchange, Obstacle};
+use super::internal::server_error;
 use super::preparation::abandoned;
 use super::relay::{Relayed, ended, given_up};
+use crate::error::RouterError;
 use crate::pool::align::takes_several;
-use crate::pool::connection::Deferred;
+use crate::pool::connection::{Deferred, OwnAnswer};
 
 /// Separates the statements of a batch. The line break ends a comment.
 pub const SEPARATOR: &[u8] = b"\n;";
@@ -31,7 +34,7 @@ fn may_follow(deferred: &Deferred, request: &Request) -> bool {
 }
 
 impl Exchange<'_, '_> {
-    /// Like [`Exchange::run`], for a batch or for a request that follows deferred statements.
+    /// Like [`Exchange::run`], for a batch or for a request that follows deferred statements or a prologue.
     pub(super) async fn run_with_neighbours(
         &mut self,
         request: &Request,
@@ -57,7 +60,13 @@ impl Exchange<'_, '_> {
         deadline: Option<Instant>,
     ) -> Result<Relayed, Attempt> {
         let (deferred, mut first) = (&self.connection.deferred, Vec::new());
-        for sql in &deferred.statements {
+        let prologue = request.prologue.as_ref().map(|it| it.sql.as_bytes());
+        for sql in deferred
+            .statements
+            .iter()
+            .map(Vec::as_slice)
+            .chain(prologue)
+        {
             put_packet(
                 &mut first,
                 0,
@@ -73,6 +82,16 @@ impl Exchange<'_, '_> {
         self.send(&first, with).await.map_err(|_| BROKEN)?;
         for _ in 0..count {
             self.confirm().await?;
+        }
+        if let Some(prologue) = &request.prologue {
+            let answer = self.own_answer(Answer::Results).await?;
+            prologue.tell(match answer.error {
+                Some((code, _)) => Err(server_error(&answer.wire, code)),
+                None if !answer.summary.has_rows => Ok(Vec::new()),
+                None => TextResult::parse(&answer.wire, self.connection.capabilities)
+                    .map(|it| it.rows)
+                    .map_err(RouterError::from),
+            });
         }
         self.connection.deferred = Deferred::default();
         if !after.is_empty() {
@@ -124,17 +143,18 @@ impl Exchange<'_, '_> {
 
     /// Reads the response to a command that never waits in a server, and fails unless it is an OK.
     async fn confirm(&mut self) -> Result<(), Attempt> {
-        let answer = tokio::select! {
+        let answer = self.own_answer(Answer::Single).await?;
+        answer.error.map_or(Ok(()), |_| Err(BROKEN))
+    }
+
+    async fn own_answer(&mut self, kind: Answer) -> Result<OwnAnswer, Attempt> {
+        tokio::select! {
             biased;
-            answer = self.connection.read_own_answer(Answer::Single) => answer.ok(),
-            () = given_up(self.worker, self.place) => None,
-            () = ended(&self.state.process) => return Err(abandoned()),
-            () = self.sink.closed() => return Err(abandoned()),
-        };
-        answer
-            .filter(|it| it.error.is_none())
-            .map(drop)
-            .ok_or(BROKEN)
+            answer = self.connection.read_own_answer(kind) => answer.map_err(|_| BROKEN),
+            () = given_up(self.worker, self.place) => Err(BROKEN),
+            () = ended(&self.state.process) => Err(abandoned()),
+            () = self.sink.closed() => Err(abandoned()),
+        }
     }
 }
 

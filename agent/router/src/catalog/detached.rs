@@ -128,6 +128,7 @@ impl StatementCatalog {
             has_wide_charset: self.has_wide_charset,
             has_snapshot: self.has_snapshot,
             has_older_snapshot: self.has_older_snapshot,
+            plain_reads: self.plain_reads,
             may_scatter: self.may_scatter,
             may_claim_rows: self.may_claim_rows,
             repeats_upserts: self.repeats_upserts,

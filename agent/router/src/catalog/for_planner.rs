@@ -3,7 +3,8 @@
 use std::cell::RefCell;
 
 use vt_planner::sharding::{
-    Catalog, Column, Details, IdSpacing, Isolation, Keys, Keyspace, NewIds, Refusal, Sequence,
+    Catalog, Column, Details, IdSpacing, Isolation, Keys, Keyspace, NewIds, PlainReads, Refusal,
+    Sequence,
 };
 use vt_sql::ddl::NameCase;
 
@@ -143,6 +144,10 @@ impl<K: Defines, T: Thread> Catalog for StatementCatalog<K, T> {
 
     fn has_older_snapshot(&self) -> bool {
         self.has_older_snapshot
+    }
+
+    fn plain_reads(&self) -> PlainReads {
+        self.plain_reads
     }
 
     fn has_moved(&self, keyspace: &str) -> bool {

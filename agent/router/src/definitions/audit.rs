@@ -1,10 +1,11 @@
 //! Audits existing tables for definitions and ids that did not pass through a router's checks; the leading coordinator
 //! reports them as findings. It runs alongside applications, so it reads only samples of rows.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use vt_planner::ddl::{Proof, TableFacts, check_entry, unenforceable_keys};
 use vt_planner::sharding::{ColumnKind, Shard};
+use vt_proto::commit_marks;
 use vt_proto::wire::TableProblem;
 use vt_sql::{
     IgnoreCase,
@@ -17,7 +18,7 @@ use vt_wire::error_code::UNKNOWN_COLUMN;
 use super::Inspector;
 use super::proofs::SAMPLE_ROWS;
 use crate::backend::Failure;
-use crate::backend::own_account::{if_table_exists, number};
+use crate::backend::own_account::{WITHOUT_INTERNAL_TABLE, if_table_exists, number};
 
 /// The most problems reported at once. Further ones are found after these are fixed.
 pub(super) const PROBLEMS_MAX: usize = 20;
@@ -32,6 +33,41 @@ fn if_unchanged(found: Result<Option<String>, Failure>) -> Result<Option<String>
         Err(Failure::Answer(error)) if error.code() == UNKNOWN_COLUMN => Ok(None),
         found => found.map(Option::flatten),
     }
+}
+
+/// The differences between replica sets that readers have lately found to last, and have corrected in the keyspace's.
+pub(super) async fn torn_commits(inspector: &Inspector<'_>) -> Result<Vec<TableProblem>, Failure> {
+    let (mut problems, mut done) = (Vec::new(), BTreeSet::new());
+    for shard in inspector
+        .keyspace()
+        .shards
+        .iter()
+        .filter(|it| done.insert(it.set))
+    {
+        let Some(own) = inspector.account.worker.catalog.set(shard.set) else {
+            continue;
+        };
+        let rows = match inspector
+            .catalog_at(shard, commit_marks::corrections(&own))
+            .await
+        {
+            Err(Failure::Answer(error)) if WITHOUT_INTERNAL_TABLE.contains(&error.code()) => {
+                continue;
+            }
+            rows => rows?,
+        };
+        for row in rows.into_iter().flat_map(<[_; 2]>::try_from) {
+            let [peer, time] = row.map(super::facts::text);
+            problems.push(TableProblem {
+                message: format!(
+                    "at {time} UTC, only one of {own} and {peer} had its part of some transaction"
+                ),
+                is_torn_commit: true,
+                ..TableProblem::default()
+            });
+        }
+    }
+    Ok(problems)
 }
 
 impl Inspector<'_> {

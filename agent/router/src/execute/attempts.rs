@@ -82,6 +82,7 @@ impl Attempts<'_, '_> {
             self.executor.state.is_autocommit() && !self.executor.state.is_in_transaction();
         loop {
             self.begin_attempt(repeats, analysis);
+            self.executor.transaction.may_repeat = conflicts == 0;
             let reply = self
                 .executor
                 .plan_and_run(&mut catalog, (sql, analysis), is_binary, sequence)
@@ -105,7 +106,7 @@ impl Attempts<'_, '_> {
             };
             // Nothing has been read or assigned yet, and the next attempt opens all its snapshots at once.
             if (was_implicit || is_alone)
-                && conflicts < REPEATS_MAX
+                && conflicts <= REPEATS_MAX
                 && *error == CommitError::SnapshotConflict.into()
             {
                 conflicts += 1;
@@ -161,6 +162,7 @@ impl Attempts<'_, '_> {
     }
 
     fn end_attempt(&mut self) {
+        self.executor.transaction.may_repeat = false;
         self.executor.context.new_ids = None;
         self.executor.context.relies_on_gaps = false;
         if let Some(mut watches) = self.executor.context.watches.take() {

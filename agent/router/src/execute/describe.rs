@@ -86,22 +86,22 @@ impl Describer<'_, '_> {
         sql: &[u8],
     ) -> Result<Planned, Failure> {
         let planned = self.executor.plan(catalog, analysis, sql).await?;
-        self.executor.context.origins = self.origins(catalog, analysis, sql, &planned).await?;
-        Ok(planned)
-    }
-
-    /// The original column definitions for a query. `None` if those that the servers send cannot be improved.
-    async fn origins(
-        &mut self,
-        catalog: &mut StatementCatalog,
-        analysis: &Analysis,
-        sql: &[u8],
-        planned: &Planned,
-    ) -> Result<Option<Origins>, Failure> {
         let parts = match planned {
             Planned::Rows(_) => planned.parts(),
             Planned::Metadata(_) | Planned::Ddl(_) => &[],
         };
+        self.executor.context.origins = self.origins(catalog, analysis, sql, parts).await?;
+        Ok(planned)
+    }
+
+    /// The original column definitions for a query. `None` if those that the servers send cannot be improved.
+    pub(super) async fn origins(
+        &mut self,
+        catalog: &mut StatementCatalog,
+        analysis: &Analysis,
+        sql: &[u8],
+        parts: &[Part],
+    ) -> Result<Option<Origins>, Failure> {
         if analysis.first.kind != Kind::Select
             || analysis
                 .traits

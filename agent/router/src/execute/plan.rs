@@ -1,13 +1,14 @@
 //! Dispatches a statement in a sharded keyspace by its kind. The interpreter plans those that read or change rows.
 
 use vt_interpreter::prepare;
-use vt_planner::sharding::{IdSpacing, Part, Plan, Refusal, Route, with_shared_locks};
+use vt_planner::sharding::{IdSpacing, Part, PlainReads, Plan, Refusal, Route, with_shared_locks};
 use vt_sql::{Kind, LexOptions, Lexer, Show, Statement, TokenKind, Traits, classify};
 use vt_wire::error_code::SYNTAX_ERROR;
 
 use super::confirm::confirm_definitions;
 use super::ddl::{Ddl, DdlPlanner};
 use super::metadata::{MetadataQuery, reads_metadata};
+use super::snapshot::plain_reads;
 use super::spelling::check_name_charset;
 use super::targeted::plan_targeted;
 use super::{Executor, variables};
@@ -354,6 +355,9 @@ impl Executor<'_> {
             .get_or_insert_with(|| self.shared.memory.share().into());
         catalog.has_snapshot = self.has_snapshot();
         catalog.has_older_snapshot = self.transaction.may_have_snapshot(self.state);
+        catalog.plain_reads = plain_reads(self)
+            .filter(|_| !catalog.is_explained)
+            .unwrap_or(PlainReads::Unchecked);
         catalog.isolation = self.transaction.isolation(self.state);
         catalog.has_safe_updates = self.state.has_setting(b"sql_safe_updates", b"ON");
         catalog.skips_key_checks = !self.state.checks_foreign_keys();

@@ -2,18 +2,20 @@
 //! in one that the router starts, so that all their parts see the same commits.
 
 use vt_interpreter::prepare_again;
-use vt_planner::sharding::{Part, Plan, Route};
+use vt_planner::sharding::{Isolation, Part, PlainReads, Plan, Route};
 use vt_wire::packet::put_packet;
 
 use super::merge::RowSender;
 use super::moves::Watcher;
 use super::zerofill::Widths;
-use super::{Context, Executor, Reply};
+use super::{Context, Describer, Executor, Reply};
+use crate::analysis::Analysis;
 use crate::backend::Failure;
 use crate::backend::diagnostics::Diagnostics;
 use crate::backend::sink::{KEPT_LENGTH_MAX, write_within};
 use crate::catalog::StatementCatalog;
 use crate::error::RouterError;
+use crate::state::Role;
 use crate::transaction::is_strict;
 use crate::transaction::parallel::fill;
 
@@ -43,6 +45,25 @@ pub(super) async fn spread_snapshot(
         executor.open_snapshot(Some(first)).await?;
     }
     Ok(())
+}
+
+/// Where the statement runs, if it is a plain read that is to see whole transactions.
+pub(super) fn plain_reads(executor: &Executor<'_>) -> Option<PlainReads> {
+    let (state, transaction) = (&*executor.state, &*executor.transaction);
+    executor.context.plain_read.as_ref()?;
+    if state.common.variables.tears_reads
+        || transaction.allows_dirty_reads(state)
+        || transaction.isolation(state) == Isolation::Serializable
+    {
+        return None;
+    }
+    let is_clients =
+        !state.is_autocommit() || state.is_in_transaction() && !transaction.is_implicit();
+    Some(match state.role() {
+        Role::Primary => PlainReads::OfPrimaries,
+        Role::Split if is_clients => PlainReads::OfPrimaries,
+        _ => PlainReads::OfReplicas,
+    })
 }
 
 impl Context {
@@ -127,11 +148,11 @@ impl Executor<'_> {
 }
 
 impl RowSender<'_, '_> {
-    /// Runs a plan that joins only a table's first rows, and replans while it yields fewer rows than the LIMIT. Returns
+    /// Runs a plan that is right only with some number of rows, and replans while it yields fewer. Returns
     /// the reply if one was sent; otherwise `plan` is now a plan whose result is always correct.
     pub(super) async fn try_first_rows(
         &mut self,
-        (catalog, sql): (&mut StatementCatalog, &[u8]),
+        (catalog, sql, analysis): (&mut StatementCatalog, &[u8], &Analysis),
         plan: &mut Plan,
     ) -> Result<Option<Reply>, Failure> {
         while let Some((part, expected)) = plan.uncertain()? {
@@ -146,6 +167,12 @@ impl RowSender<'_, '_> {
                     *plan = prepare_again(self.executor, catalog, sql, answers, rows).await?;
                     if let Route::One(part) = &plan.route {
                         plan.route = Route::Appended(vec![part.clone()]);
+                    }
+                    if self.executor.context.origins.is_none() {
+                        let (executor, parts) = (&mut *self.executor, plan.route.parts());
+                        let mut describer = Describer { executor };
+                        let origins = describer.origins(catalog, analysis, sql, parts).await?;
+                        self.executor.context.origins = origins;
                     }
                 }
             }

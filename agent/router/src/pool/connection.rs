@@ -210,6 +210,9 @@ impl Connection {
         if let Some((code, message)) = answer.error {
             return Err(ConnectError::Refused { code, message });
         }
+        if !answer.summary.has_rows {
+            return Ok(Vec::new());
+        }
         let text = |it: Option<Vec<u8>>| String::from_utf8_lossy(&it.unwrap_or_default()).into();
         let rows = TextResult::parse(&answer.wire, self.capabilities)?.rows;
         let rows = rows

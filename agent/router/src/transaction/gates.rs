@@ -78,12 +78,7 @@ impl Gate {
             worker.metrics.torn_commits.inc();
             let mut gates = self.states.iter_mut().zip(&self.targets);
             if let Some((gate, _)) = gates.find(|it| *it.1.replica_set == *one) {
-                run_step(
-                    side,
-                    gate,
-                    &commit_marks::add(one, [other].into_iter(), *marks),
-                )
-                .await?;
+                run_step(side, gate, &commit_marks::correct(one, other, *marks)).await?;
             }
         }
         Ok(differences)

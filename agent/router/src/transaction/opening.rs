@@ -68,9 +68,18 @@ impl<'a> Opening<'a> {
         own: &'a mut State,
         requests: &[Request],
     ) -> Result<(), Failure> {
-        let Some(wanted) = transaction.wanted_for(worker, own, requests) else {
-            return Ok(());
-        };
+        match transaction.wanted_for(worker, own, requests) {
+            Some(wanted) => Self::add(transaction, worker, own, wanted).await,
+            None => Ok(()),
+        }
+    }
+
+    pub(super) async fn add(
+        transaction: &'a mut Transaction,
+        worker: &'a Worker,
+        own: &'a mut State,
+        wanted: Wanted,
+    ) -> Result<(), Failure> {
         Box::pin(async {
             Self::new(transaction, worker, own, wanted)
                 .await?
@@ -308,6 +317,7 @@ impl<'a> Opening<'a> {
                     if self.differences().await?.is_empty() {
                         return Ok(());
                     }
+                    self.worker.habits.note_difference();
                     differed += 1;
                 }
                 Step::Gate => {

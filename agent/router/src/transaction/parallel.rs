@@ -5,9 +5,11 @@ use std::cell::{Cell, RefCell};
 use std::sync::Arc;
 use std::time::Instant;
 
+use tokio::sync::Notify;
 use vt_sql::Traits;
 use vt_wire::error_code;
 
+use super::meanwhile::Meanwhile;
 use super::participants::{Joining, join, lend};
 use super::together::finish;
 use super::{Opening, Transaction};
@@ -36,6 +38,7 @@ struct Run<'a> {
     failure: RefCell<Option<Failure>>,
     /// The router interrupted the reads itself; it was not a client's KILL.
     has_interrupted: Cell<bool>,
+    has_ended: Cell<bool>,
     diagnostics: RefCell<Diagnostics>,
 }
 
@@ -45,13 +48,19 @@ impl Transaction {
         &mut self,
         worker: &Worker,
         own: &mut State,
-        requests: Vec<Request>,
+        mut requests: Vec<Request>,
         read: impl AsyncFnOnce(Streams) -> Result<T, Failure>,
     ) -> Result<(T, Diagnostics), Failure> {
         if let Some(first) = requests.first().filter(|_| self.is_unused(own)) {
             Box::pin(self.move_unused(worker, own, first)).await?;
         }
-        Opening::before(self, worker, own, &requests).await?;
+        let mut meanwhile = None;
+        if let Some(wanted) = self.wanted_for(worker, own, &requests) {
+            meanwhile = Meanwhile::attach(self, worker, &wanted, &mut requests);
+            if meanwhile.is_none() {
+                Opening::add(self, worker, own, wanted).await?;
+            }
+        }
         // Locking reads run in a fixed order, because no server could detect a deadlock that spans two servers.
         let locks = requests
             .iter()
@@ -65,6 +74,7 @@ impl Transaction {
             process: &process,
             failure: RefCell::default(),
             has_interrupted: Cell::default(),
+            has_ended: Cell::default(),
             diagnostics: RefCell::default(),
         };
         let others = self.others.iter_mut().map(|it| &mut it.state);
@@ -73,8 +83,21 @@ impl Transaction {
             let state = states[lane.participant.map_or(0, |it| it + 1)].take()?;
             Some(Box::pin(run.lane(state, lane)))
         });
-        let reading = async { read(streams).await.map_err(|it| run.fail(it)) };
-        let ((), read) = tokio::join!(finish(lanes.collect(), locks), reading);
+        let (ended, mut checked) = (Notify::new(), Vec::new());
+        let running = async {
+            finish(lanes.collect(), locks).await;
+            run.has_ended.set(true);
+            ended.notify_one();
+        };
+        let reading = async {
+            if let Some(meanwhile) = meanwhile {
+                (streams, checked) = meanwhile.check(worker, streams, &ended).await?;
+            }
+            read(streams).await
+        };
+        let ((), read) = tokio::join!(running, async { reading.await.map_err(|it| run.fail(it)) });
+        own.has_view |= !checked.is_empty();
+        self.view.sets.append(&mut checked);
         if run.has_interrupted.get() && run.process.stop_reason().is_none() {
             run.process.go_on();
         }
@@ -204,7 +227,7 @@ impl Run<'_> {
         {
             *first = Some(failure);
         }
-        if self.process.order().is_none() {
+        if self.process.order().is_none() && !self.has_ended.get() {
             self.has_interrupted.set(true);
             self.process.kill(Kill::Query);
         }

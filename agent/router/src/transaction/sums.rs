@@ -3,6 +3,7 @@
 use std::cell::RefCell;
 
 use vt_agent_core::snapshots::Sums;
+use vt_interpreter::Row;
 use vt_proto::commit_marks;
 use vt_proto::ids::ReplicaSetName;
 use vt_sql::Traits;
@@ -52,15 +53,19 @@ impl Reading {
         };
         let result =
             TextResult::parse(&answer, state.shared_capabilities()).map_err(RouterError::from)?;
-        for row in result.rows {
+        all.borrow_mut().take(own, result.rows);
+        Ok(())
+    }
+
+    pub(super) fn take(&mut self, own: &ReplicaSetName, rows: Vec<Row>) {
+        for row in rows {
             let peer = row
                 .first()
                 .and_then(|it| std::str::from_utf8(it.as_deref()?).ok()?.parse().ok());
             if let Some((peer, sum)) = peer.zip(number(row.get(1))) {
-                all.borrow_mut().sums.add(own, peer, sum);
+                self.sums.add(own, peer, sum);
             }
         }
-        Ok(())
     }
 
     /// The sums that these sessions see, each at its target.

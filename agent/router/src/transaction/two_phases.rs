@@ -182,22 +182,25 @@ async fn act(
     let lost = RouterError::TransactionLost {
         replica_set: first_name(state),
     };
-    if matches!(action, Action::WriteDecision | Action::EndWithReceipt) {
-        write_mark(worker, state, plan).await?;
-    }
     match (action, state.xid().cloned()) {
         (Action::LockGate, _) => {
             let sql = format!("SELECT 1 FROM {SCHEMA}.{GATE} WHERE id = 1 LIMIT 1 FOR SHARE");
             run_step(worker, state, &sql).await.map(drop)
         }
         (Action::WriteDecision, _) => {
-            run_step(worker, state, &plan.id.insert_decision(&plan.prepared_at)).await?;
+            write_marked(
+                worker,
+                state,
+                plan,
+                &plan.id.insert_decision(&plan.prepared_at),
+            )
+            .await?;
             // Fail if no transaction is open: the decision row was then committed too early to prepare any branch.
             state.is_in_transaction().then_some(()).ok_or(lost)
         }
         (Action::End | Action::EndWithReceipt, xid) => {
             if let Some(xid) = xid.filter(|_| action == Action::EndWithReceipt) {
-                run_step(worker, state, &xid.insert_receipt()).await?;
+                write_marked(worker, state, plan, &xid.insert_receipt()).await?;
             }
             can_commit(worker, state, false)
                 .await
@@ -214,15 +217,23 @@ async fn act(
     }
 }
 
-/// Lets readers tell whether their snapshots of two writers both have this commit.
-async fn write_mark(worker: &Worker, state: &mut State, plan: &Plan) -> Result<(), RouterError> {
+/// Writes a decision or receipt, with the mark by which readers tell whether their snapshots of two writers both have it.
+async fn write_marked(
+    worker: &Worker,
+    state: &mut State,
+    plan: &Plan,
+    sql: &str,
+) -> Result<(), RouterError> {
+    let mut request = step(sql, state)?;
     let own = state.lease.as_ref().map(|it| &it.place.replica_set);
-    let Some(own) = own.filter(|it| plan.writers.contains(it)) else {
-        return Ok(());
-    };
-    let sql = commit_marks::add(own, plan.writers.iter().filter(|it| *it != own), plan.mark);
-    match run_step(worker, state, &sql).await {
-        Err(error) if !WITHOUT_INTERNAL_TABLE.contains(&error.code()) => Err(error),
+    let marked = own.filter(|it| plan.writers.contains(it)).map(|own| {
+        let peers = plan.writers.iter().filter(|it| *it != own);
+        request.put_after(commit_marks::add(own, peers, plan.mark))
+    });
+    let written = internal::run(worker, state, &mut request).await;
+    written.map_err(internal::error_of)?;
+    match marked.map(|mut it| it.try_recv().unwrap_or(Err(RouterError::Interrupted))) {
+        Some(Err(error)) if !WITHOUT_INTERNAL_TABLE.contains(&error.code()) => Err(error),
         _ => Ok(()),
     }
 }

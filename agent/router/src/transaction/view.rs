@@ -30,6 +30,8 @@ pub(super) struct View {
     first: usize,
     later: Vec<Target>,
     class: Option<Class>,
+    /// Where a stored program has run before the first plain read. It may have opened a snapshot there.
+    of_program: Option<Target>,
     /// The spares that are to be opened after the running statement.
     pub due: Vec<Target>,
 }
@@ -105,7 +107,7 @@ impl Transaction {
         own: &mut State,
         request: &Request,
     ) -> bool {
-        !reads_view(own, request)
+        !may_read_view(own, request)
             || !request.traits.intersects(Traits::LOCKING_READ)
                 && self
                     .wanted_for(worker, own, std::slice::from_ref(request))
@@ -119,7 +121,7 @@ impl Transaction {
         requests: &[Request],
     ) -> Option<Wanted> {
         self.tend_view(worker, own);
-        if !requests.iter().any(|it| reads_view(own, it))
+        if !requests.iter().any(|it| may_read_view(own, it))
             || self.lookups != Lookups::Outside
             || own.pins.xa != Xa::None
             || self.isolation(own) != Isolation::RepeatableRead
@@ -143,6 +145,13 @@ impl Transaction {
         }
         let mut spare = Vec::new();
         if view.sets.is_empty() {
+            // A program may only write, so it opens no other snapshot unless there is one to agree with.
+            let earlier = view.of_program.clone().filter(|it| !has_set(&needed, it));
+            if earlier.is_none() && !requests.iter().any(|it| it.reads_snapshot) {
+                (view.of_program, own.has_view) = (needed.pop(), true);
+                return None;
+            }
+            needed.extend(earlier);
             (view.class, view.first) = (own.work.class(), needed.len());
             spare = spare_sets(worker, own, (view.class, requests), &needed);
         }
@@ -185,7 +194,7 @@ impl Transaction {
     /// Ends the view of a transaction that is over, and gives up the snapshots that were lost before they were needed.
     #[inline]
     pub(super) fn tend_view(&mut self, worker: &Worker, own: &mut State) {
-        if self.view.sets.is_empty() {
+        if self.view.sets.is_empty() && self.view.of_program.is_none() {
             return;
         }
         // Without autocommit, the session's own connection may have no part.
@@ -220,7 +229,7 @@ impl Transaction {
         view.sets.clear();
         view.later.clear();
         view.due.clear();
-        (view.first, own.has_view) = (0, false);
+        (view.first, view.of_program, own.has_view) = (0, None, false);
         if std::mem::take(&mut own.common.prefers_primaries) {
             own.forget_places();
         }
@@ -228,8 +237,11 @@ impl Transaction {
 }
 
 #[inline]
-fn reads_view(own: &State, request: &Request) -> bool {
-    request.reads_snapshot && (own.is_in_transaction() || !own.is_autocommit())
+fn may_read_view(own: &State, request: &Request) -> bool {
+    let runs_program = request
+        .traits
+        .intersects(Traits::PROCEDURE | Traits::STORED_FUNCTION);
+    (request.reads_snapshot || runs_program) && (own.is_in_transaction() || !own.is_autocommit())
 }
 
 /// The replica sets whose snapshots are opened with the first, because they could not be had later.

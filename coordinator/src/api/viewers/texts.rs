@@ -24,12 +24,14 @@ pub fn finding(finding: &Finding) -> Finding {
     use FindingId::*;
     let (sentence, next_step) = (&finding.sentence, finding.next_step.as_str());
     let (sentence, next_step) = match finding.id {
-        BackupOld | CellCannotBeLost | CertificateSoon | ClockOff | CoordinatorMissing
-        | DiskFailing | DiskFull | DiskSoonFull | Dns | Drained | FilesShort | Held
-        | HostSetting | MemoryShort | MysqldSetting | NotBackedUp | OneLossStopsWrites
-        | ProgramReplaced | RowsDiffer | ServerFull | ShardsDiffer | SharedAccount | Stranded
-        | SwitchUnverified | TableCacheShort | TablesNotCopied | TabletSilent
-        | TransactionsLost | VersionMixed | WorkflowStopped => (sentence.clone(), next_step),
+        BackupOld | CellCannotBeLost | CertificateSoon | ClockOff | CommitTorn
+        | CoordinatorMissing | DiskFailing | DiskFull | DiskSoonFull | Dns | Drained
+        | FilesShort | Held | HostSetting | MemoryShort | MysqldSetting | NotBackedUp
+        | OneLossStopsWrites | ProgramReplaced | RowsDiffer | ServerFull | ShardsDiffer
+        | SharedAccount | Stranded | SwitchUnverified | TableCacheShort | TablesNotCopied
+        | TabletSilent | TransactionsLost | VersionMixed | WorkflowStopped => {
+            (sentence.clone(), next_step)
+        }
         AccountRefused | BackupTrouble | Blocked | IdsDoubled | KeyUnenforced | MysqldDown
         | NoPrimary | ProgramUnsafe | QueryRule | ReplicationStopped | RestoreGap | RowsHidden
         | WritesWait => (up_to(sentence, ": "), next_step),

@@ -2,6 +2,7 @@
 
 use std::cell::{Cell, RefCell};
 
+use super::guards::Guards;
 use crate::sharding::catalog::column::Column;
 use crate::sharding::catalog::sequence::Sequence;
 use crate::sharding::limits::ROWS_ASKED_MAX;
@@ -46,6 +47,7 @@ pub struct QuestionLog<'a> {
     pub rows_expected: Cell<Option<u64>>,
     /// The scatter statistics of the client's original statement, which is routed first.
     pub scatter: RefCell<Option<Scatter>>,
+    pub guards: Guards,
 }
 
 impl<'a> QuestionLog<'a> {
@@ -71,6 +73,7 @@ impl<'a> QuestionLog<'a> {
             last_steps: RefCell::default(),
             rows_expected: Cell::default(),
             scatter: RefCell::default(),
+            guards: Guards::default(),
         }
     }
 
@@ -168,6 +171,7 @@ impl<'a> QuestionLog<'a> {
 
     /// Makes all later reads of the statement use one snapshot.
     pub fn snapshot(&self) -> Result<(), Refusal> {
+        self.guards.has_snapshot.set(true);
         self.ask(Question::Snapshot, true).map(drop)
     }
 
@@ -176,6 +180,7 @@ impl<'a> QuestionLog<'a> {
         if probe.fetches.is_empty() {
             return Ok(Some(&[]));
         }
+        self.guards.has_snapshot.set(true);
         match self.ask(Question::Probe(probe), true)? {
             Answer::Rows(rows) => Ok(Some(rows)),
             Answer::Nothing => Ok(None),
