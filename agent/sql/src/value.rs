@@ -27,6 +27,8 @@ pub enum Form {
     TextFor(String),
     /// Bytes or text, decided per value: with `character_set_results = binary`, column metadata shows text as bytes.
     BytesOr(Box<Form>),
+    /// Text of any character set. If UTF-8 lacks one of its characters, it stays as it is, so that its column can refuse it.
+    AnyOr(Box<Form>),
     Date,
     Time,
     DateTime,
@@ -78,6 +80,8 @@ pub enum Inexact {
 const PLAIN: u8 = b'v';
 const STORED: u8 = b's';
 const BINARY: u8 = b'b';
+/// The name of a character set and a space follow.
+const NAMED: u8 = b'n';
 const INEXACT: u8 = b'!';
 
 /// The character sets in which every character survives a round trip through UTF-8.
@@ -167,6 +171,21 @@ impl Form {
                 tag(BINARY, column),
                 text.tagged(column)
             ),
+            // The conversion puts a question mark in place of such a character.
+            Form::AnyOr(text) => {
+                let marks = |value: &str| {
+                    let bytes = format!("CAST({value} AS BINARY)");
+                    format!("LENGTH({bytes}) - LENGTH(REPLACE({bytes}, x'3f', x''))")
+                };
+                let charset = format!("CAST(CONVERT(CHARSET({column}) USING ascii) AS BINARY)");
+                format!(
+                    "IF(LOCATE({charset}, _binary x'{}') = 0 AND {} < {}, CONCAT(x'{NAMED:02x}', {charset}, x'20', CAST({column} AS BINARY)), {})",
+                    hex(b"binary utf8mb4 utf8mb3 utf16le utf32 ucs2 latin1"),
+                    marks(column),
+                    marks(&utf8),
+                    text.tagged(column)
+                )
+            }
             // Refuse a date that is invalid here: the session that will write it has the same settings as this one.
             Form::Date | Form::DateTime => unless(format!("ISNULL(CAST({utf8} AS DATETIME(6)))")),
             // Refuse times in the hour that repeats when clocks go back: a derived table keeps only the local time.
@@ -191,7 +210,19 @@ impl Form {
             (Form::Number | Form::Unsigned, PLAIN) => Value::Number(plain(b"-.")?),
             (Form::Double, PLAIN) => Value::Double(plain(b"-.e")?),
             (Form::Bytes, PLAIN) | (Form::BytesOr(_), BINARY) => Value::Bytes(bytes),
-            (Form::BytesOr(text), _) => return text.read(field),
+            (Form::AnyOr(_), NAMED) => {
+                let (name, bytes) = bytes.split_at(
+                    bytes
+                        .iter()
+                        .take_while(|it| it.is_ascii_alphanumeric())
+                        .count(),
+                );
+                Value::Text {
+                    charset: std::str::from_utf8(name).map_err(|_| Inexact::Unreadable)?,
+                    bytes: bytes.strip_prefix(b" ").ok_or(Inexact::Unreadable)?,
+                }
+            }
+            (Form::BytesOr(text) | Form::AnyOr(text), _) => return text.read(field),
             (Form::Text | Form::TextFor(_), PLAIN) => Value::Text {
                 charset: "utf8mb4",
                 bytes,
@@ -301,6 +332,11 @@ mod tests {
             (Form::Bytes, "v1", "_binary x'31'"),
             (either(), "ba", "_binary x'61'"),
             (either(), "va", "_utf8mb4 x'61'"),
+            (
+                Form::AnyOr(Box::new(sjis())),
+                "ncp1251 a b",
+                "_cp1251 x'612062'",
+            ),
             (Form::Date, "v2020-01-02", "DATE'2020-01-02'"),
             (Form::Date, "v0000-00-00", "'0000-00-00'"),
             (Form::Time, "v-00:00:01.5", "TIME'-00:00:01.5'"),

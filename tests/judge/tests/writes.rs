@@ -96,6 +96,23 @@ async fn skip_locked_gives_each_worker_the_next_unlocked_jobs() -> Result<()> {
 }
 
 #[tokio::test]
+async fn a_byte_that_is_no_character_is_not_stored_as_a_question_mark() -> Result<()> {
+    let (_server, mut writer) = start().await?;
+    let insert = |byte| {
+        format!(
+            "INSERT INTO tag (name) SELECT CONCAT(_cp1251 x'{byte}3f', id) FROM job WHERE id = 1"
+        )
+    };
+    run(&mut writer, &insert("e0")).await?;
+    assert!(run(&mut writer, &insert("98")).await.is_err());
+    assert_eq!(
+        run(&mut writer, "SELECT HEX(name) FROM tag").await?,
+        "D0B03F31"
+    );
+    Ok(())
+}
+
+#[tokio::test]
 async fn an_update_reads_the_latest_rows_in_its_subqueries() -> Result<()> {
     let (server, mut writer) = start().await?;
     let tags: Vec<_> = (0..10).map(|it| format!("('é{it}', {it}, 0)")).collect();

@@ -171,8 +171,7 @@ impl Session {
         self.admission()
             .check_rights(needs, &request.schemas, sql)?;
         if request.traits.contains(Traits::IMPLICIT_COMMIT) {
-            self.admission().check_workflows(&request.schemas, sql)?;
-            request.outdates = may_outdate(&self.worker, sql, &self.state.common.lex);
+            self.admit_ddl(&mut request, sql)?;
         }
         if is_read_anew {
             self.check_reading(id)?;
@@ -208,6 +207,11 @@ impl Session {
         request.ends_transaction = self.state.end_here(request.ends_transaction);
         trace_execution(&self.worker, &self.state, &mut request, id, parent);
         pin!(self.carry_out(request, sequence, QueryKind::execute)).await
+    }
+
+    fn admit_ddl(&self, request: &mut Request, sql: &[u8]) -> Result<(), RouterError> {
+        request.outdates = may_outdate(&self.worker, sql, &self.state.common.lex);
+        self.admission().check_workflows(&request.schemas, sql)
     }
 
     /// What must be done first for some statements. Returns the answer if that was all.

@@ -210,8 +210,19 @@ fn form_of(source: ResultColumn, target: Option<&Column>) -> Form {
         245 => Form::Json,
         242 | 255 => Form::Bytes,
         _ if source.has_members && into_number => Form::Unsigned,
-        _ if source.is_binary && text != Form::Bytes => Form::BytesOr(Box::new(text)),
-        _ => text,
+        _ if text == Form::Bytes => text,
+        _ => {
+            let text = if into_string {
+                Form::AnyOr(Box::new(text))
+            } else {
+                text
+            };
+            if source.is_binary {
+                Form::BytesOr(Box::new(text))
+            } else {
+                text
+            }
+        }
     }
 }
 
@@ -264,13 +275,19 @@ mod tests {
             ..ResultColumn::default()
         };
         let (float, text) = (source(4, true, false), source(253, false, false));
+        let any = |form| Form::AnyOr(Box::new(form));
         let (bytes, named) = (source(253, true, false), source(254, false, true));
         for (source, target, collation, expected) in [
             (float, "double", "", Form::Double),
             (float, "varchar", "utf8mb4_bin", Form::Double),
             (float, "text", "utf8mb4_bin", Form::Text),
             (text, "blob", "", Form::Bytes),
-            (text, "text", "sjis_bin", Form::TextFor("sjis".to_owned())),
+            (
+                text,
+                "text",
+                "sjis_bin",
+                any(Form::TextFor("sjis".to_owned())),
+            ),
             (bytes, "int", "", Form::BytesOr(Box::new(Form::Text))),
             (named, "int", "", Form::Unsigned),
             (named, "enum", "utf8mb4_bin", Form::Text),
