@@ -44,7 +44,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use vt_interpreter::{Changes, Servers};
-use vt_planner::sharding::{Merged, NewIds, Part, Plan, Route, Scatter};
+use vt_planner::sharding::{Merged, NewIds, Part, PlainReads, Plan, Route, Scatter};
 use vt_sql::{Kind, Traits};
 use vt_wire::Capabilities;
 use vt_wire::error_code::UNKNOWN_COLUMN;
@@ -108,6 +108,8 @@ pub struct Context {
     reads_snapshot: bool,
     /// Set while a client's plain read of tables runs: the keyspaces that it names.
     plain_read: Option<Vec<String>>,
+    /// Set if that read is to see whole transactions.
+    checked_reads: Option<PlainReads>,
     /// The inserted rows have explicit ids; see [`Request::keeps_insert_id`].
     pub keeps_insert_id: bool,
     /// The statement calls a procedure that may change LAST_INSERT_ID(), which no response tells.

@@ -92,23 +92,21 @@ async fn skip_locked_gives_each_worker_the_next_unlocked_jobs() -> Result<()> {
     assert_eq!(run(&mut last, sql).await?, "37");
     let sql = "SELECT id FROM job WHERE id < 30 LIMIT 5 FOR UPDATE SKIP LOCKED";
     assert_eq!(run(&mut last, sql).await?, "");
-    Ok(())
+    drop((workers, last));
+    a_byte_that_is_no_character_is_not_stored_as_a_question_mark(&mut session(&server).await?).await
 }
 
-#[tokio::test]
-async fn a_byte_that_is_no_character_is_not_stored_as_a_question_mark() -> Result<()> {
-    let (_server, mut writer) = start().await?;
+async fn a_byte_that_is_no_character_is_not_stored_as_a_question_mark(
+    writer: &mut OneServer,
+) -> Result<()> {
     let insert = |byte| {
         format!(
-            "INSERT INTO tag (name) SELECT CONCAT(_cp1251 x'{byte}3f', id) FROM job WHERE id = 1"
+            "INSERT INTO tag (name) SELECT CONCAT(_cp1251 x'{byte}3f', id - 99) FROM job WHERE id = 100"
         )
     };
-    run(&mut writer, &insert("e0")).await?;
-    assert!(run(&mut writer, &insert("98")).await.is_err());
-    assert_eq!(
-        run(&mut writer, "SELECT HEX(name) FROM tag").await?,
-        "D0B03F31"
-    );
+    run(writer, &insert("e0")).await?;
+    assert!(run(writer, &insert("98")).await.is_err());
+    assert_eq!(run(writer, "SELECT HEX(name) FROM tag").await?, "D0B03F31");
     Ok(())
 }
 

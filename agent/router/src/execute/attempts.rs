@@ -1,7 +1,7 @@
 //! Runs a sharded statement, and again if it has lost a race with another session or its primary. To the client that is
 //! as if the statement had arrived a little later.
 
-use vt_planner::sharding::Refusal;
+use vt_planner::sharding::{Isolation, PlainReads, Refusal};
 use vt_sql::{Kind, Traits};
 use vt_wire::error_code::{LOCK_DEADLOCK, QUERY_INTERRUPTED};
 
@@ -12,6 +12,8 @@ use crate::backend::Failure;
 use crate::backend::settle::has_unread_insert_id;
 use crate::catalog::StatementCatalog;
 use crate::error::{CommitError, RouterError, TRANSACTION_LOST};
+use crate::state::{Role, State};
+use crate::transaction::Transaction;
 
 /// The most attempts after the first. The last one takes locks with which no other session can get in between.
 const REPEATS_MAX: u8 = 2;
@@ -28,6 +30,18 @@ pub(super) fn has_raced(failure: &Failure) -> bool {
             ) | RouterError::Commit(CommitError::Overtaken)
         )
     )
+}
+
+/// Where a plain read runs, if it is to see whole transactions.
+fn plain_reads(state: &State, transaction: &Transaction) -> Option<PlainReads> {
+    let is_checked = !state.common.variables.tears_reads
+        && !transaction.allows_dirty_reads(state)
+        && transaction.isolation(state) != Isolation::Serializable;
+    is_checked.then(|| match state.role() {
+        Role::Primary => PlainReads::OfPrimaries,
+        Role::Split if state.is_in_transaction() => PlainReads::OfPrimaries,
+        _ => PlainReads::OfReplicas,
+    })
 }
 
 /// The attempts at one statement.
@@ -55,6 +69,8 @@ impl Attempts<'_, '_> {
         let is_plain = analysis.reads_snapshot && !analysis.traits.intersects(Traits::LOCKING_READ);
         self.executor.context.reads_snapshot = analysis.reads_snapshot;
         self.executor.context.plain_read = is_plain.then(|| analysis.schemas.clone());
+        self.executor.context.checked_reads =
+            plain_reads(self.executor.state, self.executor.transaction).filter(|_| is_plain);
         let reply = self
             .until_done(catalog, (sql, analysis), is_binary, sequence)
             .await;
@@ -62,6 +78,7 @@ impl Attempts<'_, '_> {
             self.executor.context.plain_read,
             self.executor.context.reads_snapshot,
         ) = (None, false);
+        self.executor.context.checked_reads = None;
         reply
     }
 
@@ -81,8 +98,7 @@ impl Attempts<'_, '_> {
         let is_alone =
             self.executor.state.is_autocommit() && !self.executor.state.is_in_transaction();
         loop {
-            self.begin_attempt(repeats, analysis);
-            self.executor.transaction.may_repeat = conflicts == 0;
+            self.begin_attempt((repeats, conflicts), analysis);
             let reply = self
                 .executor
                 .plan_and_run(&mut catalog, (sql, analysis), is_binary, sequence)
@@ -127,12 +143,8 @@ impl Attempts<'_, '_> {
                 .filter(|_| has_lost_deadlock && repeats > 0)
             {
                 // It was the first of its transaction. Its steps take their locks in another order than one server would.
-                let Executor {
-                    worker,
-                    state,
-                    transaction,
-                    ..
-                } = self.executor;
+                let (worker, state) = (self.executor.worker, &mut *self.executor.state);
+                let transaction = &mut *self.executor.transaction;
                 Box::pin(transaction.begin_again(worker, state, restart)).await?;
                 repeats -= 1;
             } else if !(was_implicit
@@ -145,7 +157,8 @@ impl Attempts<'_, '_> {
         }
     }
 
-    fn begin_attempt(&mut self, repeats: u8, analysis: &Analysis) {
+    fn begin_attempt(&mut self, (repeats, conflicts): (u8, u8), analysis: &Analysis) {
+        self.executor.transaction.may_repeat = conflicts == 0;
         self.executor.context.repeats = repeats;
         if !analysis.is_read_only
             && self

@@ -8,7 +8,6 @@ use vt_wire::error_code::SYNTAX_ERROR;
 use super::confirm::confirm_definitions;
 use super::ddl::{Ddl, DdlPlanner};
 use super::metadata::{MetadataQuery, reads_metadata};
-use super::snapshot::plain_reads;
 use super::spelling::check_name_charset;
 use super::targeted::plan_targeted;
 use super::{Executor, variables};
@@ -72,6 +71,15 @@ pub(super) fn is_of_session(kind: &Kind) -> bool {
     )
 }
 
+/// Whether the statement is of the session, and reads no table through a subquery, as SET and DO can.
+fn needs_no_table(analysis: &Analysis) -> bool {
+    match &analysis.first.kind {
+        Kind::Set(_) => analysis.visibility == Visibility::Nothing,
+        Kind::Do => analysis.needs == Needs::NONE,
+        kind => is_of_session(kind),
+    }
+}
+
 /// The first word of a statement, to name it in a refusal.
 pub(super) fn first_word(sql: &[u8], lex: &LexOptions) -> String {
     let word = Lexer::new(sql, lex).find(|it| it.kind == TokenKind::Word);
@@ -124,7 +132,7 @@ impl Executor<'_> {
         if !is_of_session(&statement.kind) || matches!(statement.kind, Kind::Set(_) | Kind::Do) {
             check_name_charset(self.state, sql)?;
         }
-        if !is_of_session(&statement.kind) {
+        if !needs_no_table(analysis) {
             confirm_definitions(self.own_account(), catalog).await;
         }
         let is_ddl = matches!(statement.kind, Kind::Ddl | Kind::Maintenance);
@@ -158,18 +166,12 @@ impl Executor<'_> {
         {
             return self.plan_metadata(catalog, statement, named).await;
         }
-        // Check that the statement reads no tables, as SET and DO can through a subquery.
-        let is_plain = match statement.kind {
-            Kind::Set(_) => analysis.visibility == Visibility::Nothing,
-            Kind::Do => analysis.needs == Needs::NONE,
-            _ => true,
-        };
         if statement.rest.is_some() {
             return refuse(
                 "several statements in one query, unless the client has enabled multi-statements; send them one by one",
             );
         }
-        if is_of_session(&statement.kind) && is_plain {
+        if needs_no_table(analysis) {
             return Ok(Planned::of(Route::Anywhere));
         }
         if let Some(query) = variables::as_query(statement, sql) {
@@ -355,7 +357,9 @@ impl Executor<'_> {
             .get_or_insert_with(|| self.shared.memory.share().into());
         catalog.has_snapshot = self.has_snapshot();
         catalog.has_older_snapshot = self.transaction.may_have_snapshot(self.state);
-        catalog.plain_reads = plain_reads(self)
+        catalog.plain_reads = self
+            .context
+            .checked_reads
             .filter(|_| !catalog.is_explained)
             .unwrap_or(PlainReads::Unchecked);
         catalog.isolation = self.transaction.isolation(self.state);

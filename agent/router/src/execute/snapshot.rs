@@ -2,7 +2,7 @@
 //! in one that the router starts, so that all their parts see the same commits.
 
 use vt_interpreter::prepare_again;
-use vt_planner::sharding::{Isolation, Part, PlainReads, Plan, Route};
+use vt_planner::sharding::{Part, Plan, Route};
 use vt_wire::packet::put_packet;
 
 use super::merge::RowSender;
@@ -15,7 +15,6 @@ use crate::backend::diagnostics::Diagnostics;
 use crate::backend::sink::{KEPT_LENGTH_MAX, write_within};
 use crate::catalog::StatementCatalog;
 use crate::error::RouterError;
-use crate::state::Role;
 use crate::transaction::is_strict;
 use crate::transaction::parallel::fill;
 
@@ -45,25 +44,6 @@ pub(super) async fn spread_snapshot(
         executor.open_snapshot(Some(first)).await?;
     }
     Ok(())
-}
-
-/// Where the statement runs, if it is a plain read that is to see whole transactions.
-pub(super) fn plain_reads(executor: &Executor<'_>) -> Option<PlainReads> {
-    let (state, transaction) = (&*executor.state, &*executor.transaction);
-    executor.context.plain_read.as_ref()?;
-    if state.common.variables.tears_reads
-        || transaction.allows_dirty_reads(state)
-        || transaction.isolation(state) == Isolation::Serializable
-    {
-        return None;
-    }
-    let is_clients =
-        !state.is_autocommit() || state.is_in_transaction() && !transaction.is_implicit();
-    Some(match state.role() {
-        Role::Primary => PlainReads::OfPrimaries,
-        Role::Split if is_clients => PlainReads::OfPrimaries,
-        _ => PlainReads::OfReplicas,
-    })
 }
 
 impl Context {

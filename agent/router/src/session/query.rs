@@ -335,12 +335,10 @@ impl Session {
         }
         let is_ddl = matches!(analysis.first.kind, Kind::Ddl);
         let was_myisam = is_ddl && sql.starts_with(WAS_MYISAM.as_bytes());
-        if is_ddl {
-            self.forget_columns(&analysis);
-        }
-        let (mut target, mut names) = (None, None);
-        if let Some(catalog) = self.catalog_for(&analysis) {
-            names = catalog.names();
+        self.forget_columns(&analysis);
+        let catalog = self.catalog_for(&analysis);
+        let (mut target, names) = (None, catalog.as_ref().and_then(|it| it.names()));
+        if let Some(catalog) = catalog {
             let text;
             (target, text) = match self.cached_text(&catalog, sql) {
                 Some((target, text)) => (Some(target), text),
@@ -370,16 +368,15 @@ impl Session {
         }
         let target = self.switches.target_before_switch(&analysis).or(target);
         let target = target.or_else(|| target_of_diagnostics(&self.transaction, &analysis));
-        let (length, uploads) = (incoming.text().len(), analysis.uploads);
-        let xa = XaStatement::of(&analysis.first, incoming.text(), &self.state.common.lex);
-        let outdates = is_ddl && may_outdate(&self.worker, incoming.text(), &self.state.common.lex);
+        let (sql, lex, uploads) = (incoming.text(), &self.state.common.lex, analysis.uploads);
+        let (length, xa) = (sql.len(), XaStatement::of(&analysis.first, sql, lex));
+        let outdates = is_ddl && !uploads && may_outdate(&self.worker, sql, lex);
         let mut request = Request::new(std::mem::take(&mut incoming.wire), Answer::Results);
         request.describe(&analysis);
-        request.outdates = outdates && !uploads;
         request.ends_transaction = self.state.end_here(request.ends_transaction);
         (request.only_ends, request.uploads) = (request.only_ends && is_alone, uploads);
         (request.digest, request.target, request.names) = (Some(digest), target, names);
-        request.origins = self.context.origins.take();
+        (request.origins, request.outdates) = (self.context.origins.take(), outdates);
         trace_query(&self.worker, &self.state, &mut request, length);
         match is_alone {
             true if was_myisam => Box::pin(self.run_as_innodb(request, sequence, kind)).await,

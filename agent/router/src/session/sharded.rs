@@ -108,6 +108,9 @@ impl Session {
 
     /// Drops cached columns after DDL, so this session sees its change. Sharded plans also cache unsharded tables.
     pub(super) fn forget_columns(&self, analysis: &Analysis) {
+        if analysis.first.kind != vt_sql::Kind::Ddl {
+            return;
+        }
         let named = analysis.schemas.iter().map(String::as_str);
         for keyspace in named.chain([self.state.database_name()]) {
             self.worker.catalog.forget(keyspace);
