@@ -4,11 +4,12 @@ import time
 from collections.abc import Callable
 from itertools import count
 
+import pymysql
 from pymysql.constants import CLIENT
 
 from ..cluster import MAIN, SECOND, USER
 from ..copies import cut_off_router
-from ..expect import Cases, equal, until
+from ..expect import Cases, contains, equal, until
 from ..session import HOST, Session
 from ..stage import Stage, scenario
 from .alters import connect, run_prepared
@@ -80,3 +81,14 @@ def definitions_are_read_again_only_after_ddl(stage: Stage) -> None:
         for schema in admin.column(f"SHOW DATABASES LIKE '{sharded}$%'"):
             admin.run(f"ALTER TABLE `{schema}`.t ADD direct INT")
     until("the router has the column", lambda: len(session.rows("SELECT * FROM t ORDER BY id")[0]) == 2)
+
+
+@scenario(347)
+def a_temporary_table_is_not_read_with_the_columns_of_the_table_that_it_hides(stage: Stage) -> None:
+    sharded, _ = two_keyspaces(stage)
+    session = stage.application(far := stage.keyspace(f"--replica-set={SECOND}"))
+    session.run("CREATE TABLE k (id INT PRIMARY KEY)", "CREATE TEMPORARY TABLE k (id INT, z INT)", "INSERT INTO k VALUES (1, 77)", f"USE {sharded}")
+    try:
+        equal(session.rows(f"SELECT * FROM t JOIN {far}.k USING (id)"), [(1, 77)], "the rows")
+    except pymysql.MySQLError as error:
+        contains(error, "a temporary table of an unsharded keyspace")

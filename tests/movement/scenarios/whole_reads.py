@@ -9,7 +9,7 @@ import pymysql
 
 from ..bank import Bank, Tellers, require_atomic_commits
 from ..cluster import MAIN, SECOND
-from ..expect import Cases, equal, until
+from ..expect import Cases, contains, equal, fails, until
 from ..session import Session
 from ..stage import Stage, scenario
 from .snapshots import COMMITTED, READS
@@ -75,6 +75,31 @@ def no_read_by_a_lookup_misses_a_row_that_changes_shards(stage: Stage) -> None:
     equal({key: count for key, count in outcomes.items() if key[-1] != "whole"}, {}, "the reads that were torn or have failed")
 
 
+@scenario(355)
+def a_read_by_a_lookup_leaves_its_counts_for_the_next_statement(stage: Stage) -> None:
+    cases = Cases()
+    for kind in KINDS:
+        bank = members(stage, kind)
+        session, far = stage.application(bank.keyspace), bank.ids[SECOND][0]
+        session.run(f"INSERT INTO member VALUES ({far}, 3, 8)")
+        for sql, question, wanted in (
+            ("SELECT SQL_CALC_FOUND_ROWS id FROM member WHERE number = 3 LIMIT 0", "FOUND_ROWS", 1),
+            ("SELECT SQL_CALC_FOUND_ROWS 1 FROM member, (SELECT 1 UNION SELECT 2) AS two WHERE team = 8 LIMIT 1", "FOUND_ROWS", 2),
+            (f"SELECT id FROM member WHERE id = {far} AND LAST_INSERT_ID(team) = 0", "LAST_INSERT_ID", 8),
+            ("SELECT id FROM member WHERE number = 3 AND LAST_INSERT_ID(team + 1) = 0", "LAST_INSERT_ID", 9),
+        ):
+            with cases.case(f"{sql} by {kind}"):
+                session.run(sql)
+                equal(session.value(f"SELECT {question}()"), wanted, question)
+        with cases.case("a value that only one replica set computes"):
+            try:
+                session.run(f"SELECT id FROM accounts WHERE id + 0 = {far} AND LAST_INSERT_ID(balance + 77) = 0")
+                equal(session.value("SELECT LAST_INSERT_ID()"), 77, "the id")
+            except pymysql.MySQLError as error:
+                contains(error, "LAST_INSERT_ID(value) in a query of several")
+    cases.finish()
+
+
 @scenario(356)
 def the_reads_of_stored_programs_agree_with_the_others(stage: Stage) -> None:
     require_atomic_commits(stage.cluster)
@@ -83,17 +108,13 @@ def the_reads_of_stored_programs_agree_with_the_others(stage: Stage) -> None:
         stage.application(name).run("CREATE TABLE t (id INT PRIMARY KEY, n INT)", "INSERT INTO t VALUES (1, 0)", "CREATE PROCEDURE p() SELECT n FROM t")
         stage.application(name).run("CREATE FUNCTION f() RETURNS INT READS SQL DATA RETURN (SELECT n FROM t)")
     reader, writer, cases = stage.application(names[0]), stage.application(names[0]), Cases()
-    ways = ("SELECT {}.f()", "SELECT n FROM {}.t")
-    for first, second in itertools.product(("CALL {}.p()", *ways), ways):
-        with cases.case(f"{first}, then {second}"):
-            reader.run("BEGIN")
-            before = reader.value(first.format(names[0]))
-            writer.run("BEGIN", *(f"UPDATE {it}.t SET n = n + 1" for it in names), "COMMIT")
-            try:
-                equal(reader.value(second.format(names[1])), before, "the second value")
-            except pymysql.MySQLError as error:
-                equal(error.args[0], 1213, "the error")
+    for first in ("CALL p()", "SELECT f()"):
+        reader.run("BEGIN")
+        before = reader.value(first)
+        writer.run("BEGIN", *(f"UPDATE {it}.t SET n = n + 1" for it in names), "COMMIT")
+        with cases.case(f"a commit after {first}"), fails("1213"):
+            reader.run(f"SELECT n FROM {names[1]}.t")
+        reader.run("BEGIN", first)
+        equal(reader.value(f"SELECT n FROM {names[1]}.t"), before + 1, "the value without a commit in between")
         reader.run("COMMIT")
     cases.finish()
-    # Without a commit in between, programs on two replica sets run as they always do.
-    reader.run("BEGIN", *(f"SELECT {it}.f()" for it in names), "COMMIT")

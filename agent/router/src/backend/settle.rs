@@ -253,6 +253,7 @@ fn pin(state: &mut State, request: &Request, summary: &Summary) {
     state.pins.diagnostics = is_error
         || summary.warnings > 0
         || request.traits.intersects(Traits::SQL_CALC_FOUND_ROWS)
+        || keeps_insert_id_to_itself(request, summary)
         || (asks_only && state.pins.diagnostics);
     if let Some(PreparedUse::Execute(id) | PreparedUse::Continue(id)) = request.prepared {
         let is_open = summary.status.contains(ServerStatus::CURSOR_EXISTS)
@@ -265,6 +266,13 @@ fn pin(state: &mut State, request: &Request, summary: &Summary) {
             state.pins.cursors.remove(&id);
         }
     }
+}
+
+/// Whether a planned statement has set LAST_INSERT_ID() without telling the value, which another replica set may need next.
+fn keeps_insert_id_to_itself(request: &Request, summary: &Summary) -> bool {
+    request.traits.intersects(Traits::SETS_LAST_INSERT_ID)
+        && request.target.is_some()
+        && summary.last_insert_id == 0
 }
 
 fn pin_locks(state: &mut State, request: &Request, is_error: bool) {

@@ -4,14 +4,16 @@ use std::time::Duration;
 
 use futures_util::future::select_ok;
 use tokio::time::{sleep, timeout};
-use vt_planner::sharding::{NEUTRAL_SCHEMA, Part, Shard};
+use vt_planner::sharding::{Fetch, NEUTRAL_SCHEMA, Part, Shard};
 use vt_proto::definition_version::{self, LEASE};
+use vt_sql::splice::qualified;
 
 use super::Executor;
 use crate::backend::Failure;
-use crate::backend::own_account::{OwnAccount, WITHOUT_INTERNAL_TABLE, number};
-use crate::catalog::{StatementCatalog, Version, is_open};
+use crate::backend::own_account::{OwnAccount, WITHOUT_INTERNAL_TABLE, if_table_exists, number};
+use crate::catalog::{StatementCatalog, Version, is_open, is_sharded};
 use crate::definitions::{Inspector, may_be_changed_by_programs};
+use crate::error::RouterError;
 use crate::state::Role;
 
 /// The next replica set is asked after this time, so that a primary that hangs keeps only its own shards waiting.
@@ -75,4 +77,35 @@ pub(super) fn needs_primary(executor: &Executor<'_>, shard: &Shard) -> bool {
             .target(shard)
             .is_ok_and(|it| is_open(&worker.topology.load(), &it))
         && !worker.catalog.is_silent(shard.set)
+}
+
+/// Fails if rows are to come from a temporary table of an unsharded keyspace. They were planned with the columns of the
+/// permanent table that it hides.
+pub(super) async fn refuse_temporary(
+    executor: &mut Executor<'_>,
+    fetches: &[Fetch],
+) -> Result<(), Failure> {
+    let own = executor
+        .state
+        .lease
+        .as_ref()
+        .map(|it| executor.worker.catalog.number(&it.place.replica_set));
+    let snapshot = executor.worker.topology.load();
+    let is_unsharded = |it: &str| snapshot.keyspace(it).is_some_and(|it| !is_sharded(it));
+    for fetch in fetches
+        .iter()
+        .filter(|it| Some(it.part.set) == own && is_unsharded(&it.part.schema))
+    {
+        let table = qualified(&fetch.part.schema, fetch.table.as_bytes());
+        let question = executor.here([b"SHOW CREATE TABLE ", &table[..]].concat());
+        let shown = if_table_exists(executor.result_of(&question).await)?;
+        let definition = shown.and_then(|mut it| it.rows.pop()?.pop()?);
+        if definition.is_some_and(|it| it.starts_with(b"CREATE TEMPORARY")) {
+            return Err(RouterError::construct(
+                "a temporary table of an unsharded keyspace in a statement over several replica sets; create it in the sharded keyspace",
+            )
+            .into());
+        }
+    }
+    Ok(())
 }

@@ -1,4 +1,4 @@
-//! `FOUND_ROWS()` after a query whose OFFSET a server has applied, but whose result the router ends.
+//! `FOUND_ROWS()` after a query whose OFFSET or `SQL_CALC_FOUND_ROWS` a server has applied, but whose result the router ends.
 
 use vt_planner::sharding::Route;
 use vt_sql::LexOptions;
@@ -7,6 +7,7 @@ use vt_sql::syntax::{Modes, NodeKind, parse};
 use super::{Executor, Reply};
 use crate::backend::Failure;
 use crate::error::RouterError;
+use crate::rights::has;
 
 impl Executor<'_> {
     /// Adds the rows that the server has skipped to those that it has sent.
@@ -21,14 +22,16 @@ impl Executor<'_> {
         else {
             return Ok(reply);
         };
-        let Some(offset @ 1..) = offset(sql, &self.state.common.lex, self.state.modes()) else {
-            return Ok(reply);
-        };
-        if diagnostics.sent_rows > 0 {
-            diagnostics.found_rows = Some(offset.saturating_add(diagnostics.sent_rows));
-            return Ok(reply);
+        if !has(sql, b"sql_calc_found_rows") {
+            let Some(offset @ 1..) = offset(sql, &self.state.common.lex, self.state.modes()) else {
+                return Ok(reply);
+            };
+            if diagnostics.sent_rows > 0 {
+                diagnostics.found_rows = Some(offset.saturating_add(diagnostics.sent_rows));
+                return Ok(reply);
+            }
         }
-        // Only the server knows how many rows there were before an empty page.
+        // Only the server knows how many rows there were after a page, or before an empty one.
         let question = self.statement_at(
             Some(part),
             b"SELECT CAST(FOUND_ROWS() AS BINARY) LIMIT 1".to_vec(),

@@ -80,6 +80,21 @@ fn needs_no_table(analysis: &Analysis) -> bool {
     }
 }
 
+/// Refuses a query after which only some of its replica sets would have the new LAST_INSERT_ID().
+fn check_insert_id(statement: &Statement, plan: &Plan) -> Result<(), RouterError> {
+    let is_query = statement.kind == Kind::Select;
+    let parts = plan.route.parts();
+    if is_query
+        && statement.traits.contains(Traits::SETS_LAST_INSERT_ID)
+        && parts.iter().any(|it| it.set != parts[0].set)
+    {
+        return Err(RouterError::construct(
+            "LAST_INSERT_ID(value) in a query of several replica sets; select the value, and set it in a statement of its own",
+        ));
+    }
+    Ok(())
+}
+
 /// The first word of a statement, to name it in a refusal.
 pub(super) fn first_word(sql: &[u8], lex: &LexOptions) -> String {
     let word = Lexer::new(sql, lex).find(|it| it.kind == TokenKind::Word);
@@ -243,6 +258,7 @@ impl Executor<'_> {
         }
 
         variables::check_assignments(catalog, statement.traits, &mut plan)?;
+        check_insert_id(statement, &plan)?;
         // The router must answer itself if it has a transaction or a watch to end, or a generated id to report.
         let is_unfinished =
             self.transaction.is_implicit() || self.context.is_watching() || plan.relies_on_gaps;

@@ -135,10 +135,13 @@ impl RoutinePlanner<'_, '_> {
         let question = self
             .executor
             .here("SELECT CAST(LAST_INSERT_ID() AS BINARY) LIMIT 1");
+        // The session may give the connection back with the answer.
+        let lease = self.executor.state.lease.as_ref();
+        let unread = lease.map(|it| it.connection.insert_id.clone());
         let row = self.executor.result_of(&question).await?.rows.pop();
         let value = row.and_then(|mut it| String::from_utf8(it.pop()??).ok()?.parse().ok());
-        if let Some((lease, value)) = self.executor.state.lease.as_ref().zip(value) {
-            lease.connection.insert_id.tell(value);
+        if let Some((unread, value)) = unread.zip(value) {
+            unread.tell(value);
         }
         Ok(())
     }

@@ -14,7 +14,7 @@ use vt_wire::Capabilities;
 use vt_wire::result_set::{TextResult, parse_row};
 use vt_wire::scanner::Summary;
 
-use super::confirm::needs_primary;
+use super::confirm::{needs_primary, refuse_temporary};
 use super::hints::{with_hint, without_size_limit};
 use super::moves::Watcher;
 use super::planner_thread::PlannerRun;
@@ -331,6 +331,9 @@ impl Servers for Executor<'_> {
         fetches: &[Fetch],
         mut take: impl FnMut(usize, &Row) -> Result<(), Refusal>,
     ) -> Result<(), Failure> {
+        if self.state.pins.has_temporary_table {
+            Box::pin(refuse_temporary(self, fetches)).await?;
+        }
         if let Some(first) = fetches.first() {
             Box::pin(spread_snapshot(self, &first.part)).await?;
         }

@@ -17,7 +17,7 @@ pub struct Guards {
 /// What the client's statement is.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Shape {
-    NoQuery,
+    Unguarded,
     /// Each row of the result is one of its only table, and it can run again.
     RowByRow,
     /// Its variables bind it to one connection, so it cannot open snapshots first.

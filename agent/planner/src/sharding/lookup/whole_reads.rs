@@ -42,17 +42,21 @@ fn shape_of(statement: &Statement<'_>) -> Shape {
         tree.descendants(tree.root())
             .any(|it| tree.kind(it) == wanted)
     };
-    if tree.kind(tree.root()) != NodeKind::Query {
-        return Shape::NoQuery;
+    let says =
+        |word: &[u8]| (statement.sql.windows(word.len())).any(|it| it.eq_ignore_ascii_case(word));
+    // LAST_INSERT_ID(value) must stay a single statement on one server, to leave its value there.
+    if tree.kind(tree.root()) != NodeKind::Query
+        || says(b"LAST_INSERT_ID") && has_volatile(tree, statement.sql)
+    {
+        return Shape::Unguarded;
     }
     if has(NodeKind::Into) || has(NodeKind::UserVariable) {
         return Shape::Bound;
     }
-    let counts = (statement.sql.windows(10)).any(|it| it.eq_ignore_ascii_case(b"FOUND_ROWS"));
     match (&names.blocks[..], &names.tables[..]) {
         ([block], [_])
             if !(aggregates_rows(statement, block)
-                || counts
+                || says(b"FOUND_ROWS")
                 || statement.catalog.is_inner_query()
                 || has_volatile(tree, statement.sql)) =>
         {
@@ -71,7 +75,7 @@ fn guard(
     let guards = &statement.questions.guards;
     let is_plain = statement.source().lock(used.id).is_none() && !has_match(statement);
     match guards.shape.get().filter(|_| is_plain) {
-        None | Some(Shape::NoQuery) => Guard::None,
+        None | Some(Shape::Unguarded) => Guard::None,
         Some(Shape::RowByRow)
             if lookup.is_unique && lookup.from.len() == 1 && search.values == 1 =>
         {
