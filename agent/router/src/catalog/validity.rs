@@ -176,7 +176,9 @@ impl CatalogCache {
             };
             *place = match cached() {
                 Some(it) if !it.validity.is_open() && it.validity.until >= arrived => it,
-                _ => {
+                // An answer would serve nobody else, and those who wait would each ask in turn.
+                None => continue,
+                Some(_) => {
                     let (asked, sets) = (Instant::now(), place.sets_to_ask(snapshot));
                     let first = sets.first().copied();
                     let version = ask(sets).await;
