@@ -162,8 +162,8 @@ impl Lookup {
         let is_text = |kind: ColumnKind| kind.is_string() || kind == Named;
         let (before, after) = match (kind(self.own), kind(self.other)) {
             // Both sides become numbers, so that MySQL can still join them by a hash table.
-            (Some(Date | DateTime), Some(other)) if other.is_string() => Some(("", " + 0")),
-            (Some(own), Some(other @ (Date | DateTime))) if own.is_string() => {
+            (Some(Date | DateTime), Some(other)) if is_text(other) => Some(("", " + 0")),
+            (Some(own), Some(other @ (Date | DateTime))) if is_text(own) => {
                 let column = TableColumn::of(statement, self.own)?.text(statement);
                 let date = if other == Date { "DATE" } else { "DATETIME(6)" };
                 let after = filled(&format!(" AS {date}) + 0, 0 * LENGTH(?))"), &column);
