@@ -1,5 +1,6 @@
 //! Checks DDL and vschema entries of a sharded keyspace, and writes each shard's statement.
 
+mod barred;
 mod changes;
 mod check;
 mod collations;
@@ -18,6 +19,7 @@ mod routed;
 mod trial;
 mod unique;
 
+pub use barred::Barred;
 pub use changes::{Cascade, Changes, Verb, assigned_by_trigger_body};
 pub use check::{TableFacts, check_entry, check_statement, newly_numbered, unenforceable_keys};
 pub use definition::Definition;

@@ -1,6 +1,7 @@
 //! A router thread's cache of keyspace metadata: compiled vschemas, the columns and keys of tables, and plans. It
 //! queries no server.
 
+pub mod barred;
 mod detached;
 mod for_planner;
 mod kept;
@@ -74,6 +75,7 @@ pub struct CatalogCache {
     /// The queries whose short pages were incomplete lately, each with how many more runs read whole pages.
     whole_pages: RefCell<HashMap<Box<[u8]>, u8>>,
     pub rules: rules::Cache,
+    pub barred: barred::Cache,
     pub local_times: local_times::LocalTimes,
     pub(super) sequences: Rc<Counters>,
     /// The resolved keyspace of each sequence that a vschema names without one.
@@ -97,6 +99,8 @@ pub struct CachedKeyspace {
     /// The count of [`Notices`] that it is known to be newer than.
     notices: u64,
     is_of_replicas: bool,
+    /// The last DDL that the router has heard of was before this.
+    changed: Instant,
     /// The destination of each shard's statements.
     targets: Rc<[Target]>,
     /// The table definitions that the cached plans were built from, including definitions that have expired.
@@ -173,7 +177,7 @@ impl CatalogCache {
         (own, named): (Option<&str>, &[String]),
         role: Role,
     ) -> StatementCatalog {
-        let find = |name: &str| self.find(snapshot, name, role.only_reads_replicas());
+        let find = |name: &str| self.find(snapshot, name, self.follows_replicas(role));
         StatementCatalog {
             own: own.and_then(find),
             named: named.iter().filter_map(|name| find(name)).collect(),
@@ -220,6 +224,11 @@ impl CatalogCache {
         catalog.sources = sources;
     }
 
+    /// Whether a session uses the definitions that replicas have. A router that hears of no DDL can only confirm the primaries'.
+    pub fn follows_replicas(&self, role: Role) -> bool {
+        role.only_reads_replicas() && !self.notices.is_cut_off()
+    }
+
     fn known(&self, is_of_replicas: bool) -> &RefCell<BTreeMap<String, Rc<CachedKeyspace>>> {
         &self.known[usize::from(is_of_replicas)]
     }
@@ -250,6 +259,7 @@ impl CatalogCache {
             Some(found) if found.revision != revision => CachedKeyspace {
                 revision,
                 names: Rc::new(Names::of(snapshot, route)),
+                changed: Instant::now(),
                 ..found.emptied()
             },
             Some(found) if found.validity.until <= Instant::now() => found.lapse(),
@@ -257,6 +267,9 @@ impl CatalogCache {
             Some(found) => (*found).clone(),
             None => self.learn(snapshot, route, is_of_replicas),
         };
+        if is_of_replicas {
+            made.mind_lag(snapshot);
+        }
         made.notices = notices;
         let made = Rc::new(made);
         self.store(&made);
@@ -317,6 +330,7 @@ impl CatalogCache {
             revision: snapshot.version.revision,
             notices: 0,
             is_of_replicas,
+            changed: Instant::now(),
             routines: Rc::default(),
             planned_with: Rc::default(),
             templates: Rc::default(),
@@ -397,7 +411,7 @@ impl CatalogCache {
     /// The tables after `table` whose columns were used earlier and have expired. They are at most as many as were read
     /// since then, so that a few busy tables do not cause all others to be read again and again.
     pub fn expired_tables(&self, (keyspace, table): (&str, &[u8]), role: Role) -> Vec<Vec<u8>> {
-        let known = self.known(role.only_reads_replicas()).borrow();
+        let known = self.known(self.follows_replicas(role)).borrow();
         let Some(cached) = known.get(keyspace) else {
             return Vec::new();
         };

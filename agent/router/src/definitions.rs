@@ -4,6 +4,7 @@
 
 mod announce;
 mod audit;
+mod barred;
 mod cascades;
 mod differences;
 mod entries;
@@ -37,6 +38,7 @@ use vt_sql::{LexOptions, splice::quoted_name};
 use vt_vschema::{CompiledKeyspace, CompiledTable, Keyspace, OWN_LOOKUP_SUFFIX};
 
 pub use self::announce::{announce_ddl, may_be_changed_by_programs, may_outdate};
+pub use self::barred::{find_barred, has_suspects};
 pub use self::cascades::{QualifiedName, changed_tables, may_delete_from_several};
 use self::entries::Draft;
 pub use self::facts::Inspector;
@@ -351,7 +353,7 @@ async fn verdict(
         inspector.check_for_programs(sql.as_bytes(), &lex).await?;
     }
     if check.is_audit {
-        verdict.problems = inspector.unsafe_programs().await?;
+        verdict.problems = find_barred(&inspector).await?.1;
         verdict
             .problems
             .extend(audit::torn_commits(&inspector).await?);

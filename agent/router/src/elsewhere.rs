@@ -68,6 +68,12 @@ impl Elsewhere {
         *self.is_connected.borrow()
     }
 
+    /// Follows [`Self::is_connected`].
+    #[must_use]
+    pub fn connection(&self) -> watch::Receiver<bool> {
+        self.is_connected.clone()
+    }
+
     /// Asks all other connected routers and returns their answers. The question's `id` is filled in later.
     pub async fn ask(&self, question: AgentRequest) -> Result<AgentAnswers, Unasked> {
         self.ask_within(question, ANSWER_TIME_MAX).await

@@ -145,6 +145,9 @@ async fn serve(
         .map(|it| spawn_local(Rc::clone(&it.pool).sweep(shared.topology.clone())));
     if let Some(checks) = checks {
         spawn_local(Rc::clone(&worker.side().pool).keep_fence(shared.elsewhere.clone()));
+        if let Some(elsewhere) = shared.elsewhere.clone() {
+            spawn_local(Arc::clone(&shared.notices).follow(elsewhere));
+        }
         spawn_local(definitions::serve(
             Rc::clone(&worker),
             Arc::clone(&shared),

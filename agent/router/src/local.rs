@@ -5,6 +5,7 @@
 //! the statements that the classifier knows, and `vitess::answer_command` those that only routers know.
 
 pub mod alter;
+pub mod barred;
 pub mod databases;
 pub mod diagnostics;
 pub mod engine;

@@ -2,6 +2,7 @@
 
 import time
 from collections.abc import Callable
+from functools import partial
 from itertools import count
 
 import pymysql
@@ -60,6 +61,38 @@ def every_router_has_the_new_columns_when_ddl_has_its_answer(stage: Stage) -> No
         check("text", owner.run, "CREATE OR REPLACE VIEW v AS SELECT id, 1 AS one FROM t")
         owner.run("CREATE PROCEDURE p() ALTER TABLE t ADD late INT")
         check("a procedure", owner.run, "CALL p()")
+    cases.finish()
+
+
+@scenario(347)
+def a_session_on_replicas_has_the_columns_that_its_replicas_have(stage: Stage) -> None:
+    cluster, cases = stage.cluster, Cases()
+    sharded, plain = two_keyspaces(stage)
+    replicas = [stage.admin(it) for it in cluster.replicas()]
+    writer, query = stage.application(plain), f"SELECT * FROM t JOIN {plain}.t AS p USING (id) ORDER BY id"
+
+    def have(column: str) -> bool:
+        return all(column in it.column(f"SHOW COLUMNS FROM {plain}.t") for it in replicas)
+
+    with cut_off_router(cluster, plain) as port:
+        reader = stage.application(f"{sharded}@replica", max(cluster.routers))
+        cut_off = stage.enter_context(Session(host=HOST, port=port, database=f"{sharded}@replica", user=USER, password=cluster.password))
+        for name in (MAIN, SECOND):
+            list(cluster.servers(name))
+        for width, begin in ((1, "DO 1"), (2, "BEGIN")):
+            with cases.case(begin):
+                for replica in replicas:
+                    stage.callback(replica.run, "UNLOCK INSTANCE")
+                    replica.run("LOCK INSTANCE FOR BACKUP")
+                cut_off.rows(query)
+                writer.run(f"ALTER TABLE t ADD c{width} INT")
+                reader.run(begin)
+                equal([len(reader.rows(query)[0]) for _ in range(3)], [width] * 3, "the columns while the replicas lag")
+                reader.run("COMMIT")
+                for replica in replicas:
+                    replica.run("UNLOCK INSTANCE")
+                until("the replicas have the column", partial(have, f"c{width}"))
+                equal([len(it.rows(query)[0]) for it in (reader, cut_off)], [width + 1] * 2, "the columns afterwards")
     cases.finish()
 
 

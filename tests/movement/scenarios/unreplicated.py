@@ -12,7 +12,7 @@ from ..names import quoted
 from ..session import HOST, Session
 from ..stage import Stage, scenario, vschema_of
 from ..workflow import Workflow
-from .alters import DIVERGES, POSTPONED, connect
+from .alters import DIVERGES, POSTPONED, connect, run_prepared
 from .defaults import COPIED, outcome_of
 from .splits import start
 
@@ -204,6 +204,43 @@ def a_program_that_no_router_has_checked_is_a_finding(stage: Stage) -> None:
     equal("harmless" in doctor(), False, "whether the other procedure is named")
     admin.run(f"DROP PROCEDURE {name}.p")
     until("the finding has ended", lambda: "program-unsafe" not in doctor())
+
+
+@scenario(343)
+def a_program_that_no_router_has_checked_does_not_run(stage: Stage) -> None:
+    cases, name, admin = Cases(), stage.keyspace(), stage.admin()
+    stage.application(name).run("CREATE EVENT e ON SCHEDULE EVERY 1 DAY STARTS NOW() + INTERVAL 1 DAY DO CALL p()")
+    stage.callback(admin.run, f"DROP TABLE {name}.c, {name}.t, {name}.log")
+    admin.run(
+        f"USE {name}",
+        "CREATE TABLE t (id INT PRIMARY KEY)",
+        "CREATE TABLE c (id INT PRIMARY KEY, FOREIGN KEY (id) REFERENCES t (id) ON DELETE CASCADE)",
+        "CREATE TABLE log (id INT PRIMARY KEY)",
+        "CREATE PROCEDURE p() DELETE t, c FROM t JOIN c USING (id)",
+        "CREATE FUNCTION f() RETURNS INT DETERMINISTIC BEGIN CALL p(); RETURN 1; END",
+        "CREATE VIEW v AS SELECT f()",
+        "CREATE TRIGGER gone AFTER DELETE ON log FOR EACH ROW CALL p()",
+    )
+    # That is a new revision, as a migration or restore would bring.
+    other = stage.keyspace()
+    admin.run(f"CREATE PROCEDURE {other}.far() CALL {name}.p()")
+    event = f"SELECT definer, status FROM information_schema.events WHERE event_schema = '{name}'"
+    [(definer, _)] = admin.rows(event)
+    session = connect(stage, name, client_flag=CLIENT.MULTI_STATEMENTS)
+    for sql in ("SELECT * FROM v", "CALL p()", "DO f()", "SET @a = f()", "DELETE FROM log", "ALTER EVENT e ENABLE", f"CALL {other}.far()"):
+        with cases.case(sql):
+            for statements in ([sql], [sql], [f"DO 1; {sql}", "DO 2"], [f"SET @s = '{sql}'", "PREPARE s FROM @s", "EXECUTE s"]):
+                with fails("would run procedure p"):
+                    session.run(*statements)
+    with cases.case("prepared"), fails("would run procedure p"):
+        run_prepared(session, "DELETE FROM log")
+    with cases.case("from another keyspace"), fails("would run procedure p"):
+        stage.application(other).run("CALL far()")
+    equal(admin.rows(event), [(definer, "DISABLED")], "the event")
+    session.run("INSERT INTO log VALUES (1)", "UPDATE log SET id = 2", "DELETE FROM t")
+    admin.run("DROP PROCEDURE p")
+    session.run("CREATE PROCEDURE p() DELETE FROM t", "CALL p()", "DELETE FROM log", "ALTER EVENT e ENABLE", "DROP EVENT e")
+    cases.finish()
 
 
 @scenario(345)

@@ -8,7 +8,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use vt_interpreter::Row;
-use vt_planner::sharding::Part;
+use vt_planner::sharding::{NEUTRAL_SCHEMA, Part, Shard};
 use vt_proto::user::User;
 use vt_sql::Traits;
 use vt_wire::result_set::TextResult;
@@ -80,8 +80,30 @@ impl<'a> OwnAccount<'a> {
         rows_of(&self.run(self.session(), part).await?.1)
     }
 
+    /// Like `catalog_rows`, on the kind of tablet that the client's session reads.
+    pub async fn rows_beside(self, client: &State, part: &Part) -> Result<Vec<Row>, Failure> {
+        let mut state = self.session();
+        state.common.database.clone_from(&client.common.database);
+        rows_of(&self.run(state, part).await?.1)
+    }
+
     pub async fn table_rows(self, keyspace: &str, part: &Part) -> Result<Vec<Row>, Failure> {
         rows_of(&self.run(self.session_in(keyspace)?, part).await?.1)
+    }
+
+    /// Runs DDL with a user's account. Without such a user, it has the routers' own.
+    pub async fn change_as(
+        self,
+        user: &str,
+        shard: &Shard,
+        sql: Vec<u8>,
+    ) -> Result<Summary, Failure> {
+        let mut state = self.session();
+        if let Some(user) = self.worker.topology.load().user(user) {
+            state.user = user.name.to_string();
+        }
+        let part = Part::new(shard.set, NEUTRAL_SCHEMA.to_owned(), sql);
+        Ok(self.run(state, &part).await?.0)
     }
 
     pub async fn change_table(self, keyspace: &str, part: &Part) -> Result<Summary, Failure> {

@@ -1,8 +1,10 @@
 //! The notices of DDL that a router has had, from its own threads or from other routers.
 
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Mutex, PoisonError};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
+
+use crate::elsewhere::Elsewhere;
 
 /// With more names than this, a notice counts for all keyspaces.
 const NAMES_MAX: usize = 1_000;
@@ -11,6 +13,7 @@ const NAMES_MAX: usize = 1_000;
 pub struct Notices {
     count: AtomicU64,
     last: Mutex<Last>,
+    is_cut_off: AtomicBool,
 }
 
 /// The numbers of the last notice for all keyspaces, and of those for single ones since.
@@ -31,6 +34,23 @@ impl Notices {
             let each = keyspaces.iter().map(|it| (it.clone(), number));
             last.of_each.extend(each);
         }
+    }
+
+    /// Without a leading coordinator no notices arrive, so its loss and its return each count as one for all keyspaces.
+    pub async fn follow(self: Arc<Self>, elsewhere: Elsewhere) {
+        let mut connection = elsewhere.connection();
+        loop {
+            let is_connected = *connection.borrow_and_update();
+            self.is_cut_off.store(!is_connected, Ordering::Release);
+            self.add(&[]);
+            if connection.wait_for(|it| *it != is_connected).await.is_err() {
+                return;
+            }
+        }
+    }
+
+    pub(super) fn is_cut_off(&self) -> bool {
+        self.is_cut_off.load(Ordering::Acquire)
     }
 
     #[inline]

@@ -15,6 +15,9 @@ use super::{CachedKeyspace, CatalogCache, Definitions, StatementCatalog, is_open
 pub const TIME_WITHOUT_VERSION: Duration = Duration::from_secs(5);
 /// They are read again after this time in any case, because the agent can miss the end of DDL that no router has sent.
 const AGE_MAX: Duration = Duration::from_secs(60);
+/// Routing shows a replica's lag in steps of up to this factor, and this much later.
+const LAG_STEP: u32 = 3;
+const LAG_NEWS: Duration = Duration::from_secs(2);
 /// Estimates of rows change without DDL.
 const KEPT_TIME_MAX: Duration = Duration::from_secs(5);
 
@@ -107,6 +110,18 @@ impl CachedKeyspace {
                 ..Validity::new(&self.route, self.is_of_replicas)
             },
             ..self.clone()
+        }
+    }
+
+    /// While a replica may apply DDL at any moment, its definitions hold for one statement only.
+    pub(super) fn mind_lag(&mut self, snapshot: &RoutingSnapshot) {
+        let shards = self.route.shards.iter();
+        let sets = shards.filter_map(|it| snapshot.replica_set(&it.replica_set));
+        let replicas = sets.flat_map(|it| &it.replicas);
+        let lags = replicas.filter_map(|it| it.lag_ms.filter(|_| it.serves_reads()));
+        let lag = Duration::from_millis(lags.max().unwrap_or(0));
+        if self.validity.since.duration_since(self.changed) < lag * LAG_STEP + LAG_NEWS {
+            self.validity.until = self.validity.since;
         }
     }
 

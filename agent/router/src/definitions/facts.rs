@@ -14,8 +14,8 @@ use vt_vschema::{CompiledKeyspace, CompiledTable, OWN_LOOKUP_SUFFIX};
 
 use crate::backend::Failure;
 use crate::backend::own_account::{OwnAccount, if_table_exists, number};
-use crate::catalog::StatementCatalog;
 use crate::catalog::spelling::{NAME_CASE_QUERY, name_case_of};
+use crate::catalog::{StatementCatalog, is_open};
 use crate::error::RouterError;
 
 pub struct Inspector<'a> {
@@ -73,6 +73,25 @@ impl<'a> Inspector<'a> {
         self.catalog
             .any_shard(self.keyspace().name, &snapshot)
             .unwrap_or(&self.first)
+    }
+
+    /// The first shard, unless it does not serve.
+    pub(super) fn shard_with_events(&self) -> &Shard {
+        match self.serves(&self.first) {
+            true => &self.first,
+            false => self.any_shard(),
+        }
+    }
+
+    /// Whether a query for what all shards share can be answered now.
+    pub fn can_answer(&self) -> bool {
+        self.serves(self.any_shard())
+    }
+
+    fn serves(&self, shard: &Shard) -> bool {
+        let worker = self.account.worker;
+        let target = worker.catalog.target(shard);
+        target.is_ok_and(|it| is_open(&worker.topology.load(), &it))
     }
 
     pub(super) fn has_several_shards(&self) -> bool {

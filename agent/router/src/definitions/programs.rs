@@ -5,13 +5,11 @@ use std::collections::BTreeSet;
 use vt_planner::ddl::{Changes, Program, Programs};
 use vt_planner::sharding::{Keys, Shard};
 use vt_proto::key_history::keyspace_of;
-use vt_proto::wire::TableProblem;
 use vt_sql::ddl::{DdlStatement, Divergence, settings_of_expressions, settings_of_program};
 use vt_sql::{LexOptions, cursor::Cursor};
 use vt_vschema::CompiledKeyspace;
 use vt_wire::error_code::{NOT_SUPPORTED_YET, sql_state};
 
-use super::audit::PROBLEMS_MAX;
 use super::facts::text;
 use super::former_keys::{may_end_keys, note_keys};
 use super::parents::open_parents;
@@ -26,7 +24,7 @@ fn refuse_new(before: &[String], after: Vec<String>) -> Result<(), Failure> {
 }
 
 /// The names that stand before a dot, which may be those of keyspaces.
-fn qualifiers(program: &Program) -> BTreeSet<String> {
+pub(super) fn qualifiers(program: &Program) -> BTreeSet<String> {
     let (body, options) = (&program.body, LexOptions::default());
     let items = Vec::from_iter(Cursor::new(body, 0, &options));
     let before = items
@@ -175,28 +173,12 @@ impl Inspector<'_> {
         Ok(())
     }
 
-    /// The programs that would be refused if they were new. An earlier release or a migration can have brought them.
-    pub(super) async fn unsafe_programs(&self) -> Result<Vec<TableProblem>, Failure> {
-        let (programs, mut problems) = (self.programs_at(&self.first, false).await?, Vec::new());
-        for program in programs.all.iter().filter(|it| it.kind != "view") {
-            match self.check_program(program, &programs).await {
-                Err(Failure::Answer(error)) if error.code() == NOT_SUPPORTED_YET => {
-                    problems.push(TableProblem {
-                        table: program.name.clone(),
-                        message: error.to_string().replace("vitrail: ", ""),
-                        is_of_program: true,
-                        ..TableProblem::default()
-                    });
-                }
-                checked => checked?,
-            }
-        }
-        problems.truncate(PROBLEMS_MAX);
-        Ok(problems)
-    }
-
     /// Checks a program's DELETEs and settings, and the named locks that a trigger takes, also in the other `programs`.
-    async fn check_program(&self, program: &Program, programs: &Programs) -> Result<(), Failure> {
+    pub(super) async fn check_program(
+        &self,
+        program: &Program,
+        programs: &Programs,
+    ) -> Result<(), Failure> {
         self.check_deletions_of(program, &[]).await?;
         self.check_settings_of(program).await?;
         if program.kind != "trigger" {

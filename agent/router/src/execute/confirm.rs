@@ -68,10 +68,11 @@ async fn version_of(account: OwnAccount<'_>, sets: Vec<usize>) -> Version {
     }
 }
 
-/// Whether a session that reads on replicas must ask the primary for a definition, because its writes will use it too.
+/// Whether a session that reads on replicas must ask the primary for a definition, because it shares the primaries' cache.
 pub(super) fn needs_primary(executor: &Executor<'_>, shard: &Shard) -> bool {
-    let worker = executor.worker;
-    executor.state.role() == Role::Split
+    let (worker, role) = (executor.worker, executor.state.role());
+    role != Role::Primary
+        && !worker.catalog.follows_replicas(role)
         && worker
             .catalog
             .target(shard)

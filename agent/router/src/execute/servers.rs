@@ -107,6 +107,9 @@ impl Servers for Executor<'_> {
         if is_clients || user.is_some_and(|it| it.has_table_grants()) || needs_primary(self, shard)
         {
             let part = Part::new(shard.set, NEUTRAL_SCHEMA.to_owned(), sql);
+            if self.worker.catalog.follows_replicas(self.state.role()) {
+                return self.own_account().rows_beside(self.state, &part).await;
+            }
             return self.query_as_router(&part).await;
         }
         let statement = ServerStatement {

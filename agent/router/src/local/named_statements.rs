@@ -7,6 +7,7 @@ use vt_planner::sharding::with_names_of_parameters;
 use vt_sql::{Kind, LexOptions, Lexer, TokenKind};
 
 use super::alter::watches_alter;
+use super::barred;
 use super::writes::{check_writes, watches_write};
 use crate::analysis::prepare::{Source, source};
 use crate::analysis::{Analysis, analyse};
@@ -101,6 +102,16 @@ impl NamedStatements<'_, '_> {
             None => return Ok(NamedAction::Forward),
         };
         let inner = analyse(&text, &self.executor.state.common.lex)?;
+        if barred::concerns(self.executor.state, inner.may_write) {
+            let (worker, state) = (self.executor.worker, &*self.executor.state);
+            let keyspaces = barred::doubtful(worker, state, &inner.schemas);
+            Box::pin(barred::check(
+                self.executor,
+                keyspaces,
+                (&text, inner.may_write),
+            ))
+            .await?;
+        }
         self.keep_digest(&name, &text);
         self.keep_keyspaces(&inner);
         let catalog = self.executor.catalog_for(&inner);

@@ -235,6 +235,8 @@ impl Session {
         {
             Box::pin(check_writes(&mut self.executor(), sql)).await?;
         }
+        let may_write = request.may_write || request.traits.contains(Traits::STORED_FUNCTION);
+        pin!(self.refuse_barred(&request.schemas, (sql, may_write))).await?;
         Ok(None)
     }
 

@@ -26,6 +26,7 @@ use crate::definitions::may_outdate;
 use crate::error::RouterError;
 use crate::execute::{ConsistentSnapshot, fetch_counts, has_limits};
 use crate::local::alter::watches_one_of;
+use crate::local::barred;
 use crate::local::diagnostics::show_diagnostics;
 use crate::local::keyspace_defaults;
 use crate::local::named_statements::{NamedAction, NamedStatements};
@@ -42,6 +43,7 @@ use crate::overload::work::Sort;
 use crate::rights::{self, open_tables_of};
 use crate::state::{Database, Role, State};
 use crate::transaction::{may_cross, target_of_diagnostics};
+use crate::users::Needs;
 
 impl Session {
     pub(super) async fn query(&mut self, incoming: &mut Incoming) -> Handled {
@@ -85,6 +87,10 @@ impl Session {
         if may_need_write_check(&analysis, sql, &self.state) || may_end_part(&self.transaction, sql)
         {
             Box::pin(check_writes(&mut self.executor(), sql)).await?;
+        }
+        if is_query(&analysis.first.kind) || analysis.needs != Needs::NONE {
+            let may_write = analysis.may_write || analysis.traits.contains(Traits::STORED_FUNCTION);
+            pin!(self.refuse_barred(&analysis.schemas, (sql, may_write))).await?;
         }
         let is_named = is_alone && is_named_statement(&analysis.first.kind);
         if is_named && Box::pin(self.named_statement(incoming, &analysis)).await? {
@@ -158,6 +164,20 @@ impl Session {
         let digest = executed.unwrap_or_else(|| self.digest(sql));
         pin!(start(self, (Some(digest), sort), named, sql)).await?;
         Ok(Some(digest))
+    }
+
+    pub(super) async fn refuse_barred(
+        &mut self,
+        named: &[String],
+        statement: (&[u8], bool),
+    ) -> Handled {
+        if barred::concerns(&self.state, statement.1)
+            && let keyspaces = barred::doubtful(&self.worker, &self.state, named)
+            && !keyspaces.is_empty()
+        {
+            Box::pin(barred::check(&self.executor(), keyspaces, statement)).await?;
+        }
+        Ok(())
     }
 
     pub(super) async fn begin_with_pending(&mut self, sql: &[u8], traits: Traits) -> Handled {

@@ -50,7 +50,7 @@ fn describe(keyspace: &KeyspaceName, problem: &TableProblem) -> (FindingId, Stri
     } else if problem.is_of_program {
         (
             FindingId::ProgramUnsafe,
-            format!("the stored program {keyspace}.{table} would be refused today: {message}"),
+            format!("the stored program {keyspace}.{table} may not run: {message}"),
             "Create it again as described, then run `vtctl replica-set check` and take a backup",
         )
     } else if problem.differs_between_shards {

@@ -12,7 +12,7 @@ use vt_sql::{Kind, LexOptions, Traits};
 
 use super::shard_statements::ShardStatements;
 use crate::analysis::{Analysis, analyse, is_query};
-use crate::catalog::CachedPlan;
+use crate::catalog::{CachedPlan, barred};
 use crate::definitions::may_delete_from_several;
 use crate::local::LocalStatement;
 use crate::observe::digests::DigestId;
@@ -44,6 +44,7 @@ pub(super) struct Scope {
     lex: LexOptions,
     /// The cache was emptied, so sessions have to look the scope up again.
     is_dropped: Cell<bool>,
+    pub barred: Rc<barred::Known>,
     /// By skeleton, or for a prepared statement by its text. `None`: the statement needs the full path.
     statements: Map<Box<[u8]>, Option<Rc<Known>>>,
 }
@@ -64,7 +65,8 @@ pub(super) struct Known {
 impl KnownStatements {
     /// The scope of a session whose account is up to date. `None` if it has not selected a whole keyspace.
     #[cold]
-    pub(super) fn scope_of(&self, state: &State) -> Option<Rc<Scope>> {
+    pub(super) fn scope_of(&self, session: &Session) -> Option<Rc<Scope>> {
+        let state = &session.state;
         let database = state
             .database()
             .filter(|it| matches!(it, Database::Keyspace { .. }))?;
@@ -84,6 +86,7 @@ impl KnownStatements {
         self.charge(ENTRY_BYTES);
         let scope = Rc::new(Scope {
             lex,
+            barred: session.worker.catalog.barred.of(database.name()),
             ..Scope::default()
         });
         self.scopes.borrow_mut().insert(key, Rc::clone(&scope));

@@ -16,7 +16,7 @@ use crate::analysis::is_query;
 use crate::backend::Request;
 use crate::catalog::CachedPlan;
 use crate::execute::has_limits;
-use crate::local::time_zone;
+use crate::local::{barred, time_zone};
 use crate::net::socket::lend_buffer;
 use crate::observe::metrics::QueryKind;
 use crate::overload::work::Sort;
@@ -56,7 +56,7 @@ impl ShortPath {
             .as_ref()
             .is_some_and(|it| it.holds_for(&session.state))
         {
-            self.scope = self.known.scope_of(&session.state);
+            self.scope = self.known.scope_of(session);
         }
         let cache = (&*self.known, &**self.scope.as_ref()?);
         let Recognised {
@@ -73,6 +73,7 @@ impl ShortPath {
             sql: &[],
         };
         if needs_more(session, sort, &request)
+            || may_be_barred(session, cache.1, &request, now)
             || !rules_of(&session.state).is_empty()
                 && meets_a_rule(
                     session,
@@ -143,6 +144,13 @@ fn meets_a_rule(
 fn needs_more(session: &Session, sort: Sort, request: &Request) -> bool {
     sort == Sort::Begin && postponed::is_wanted(session)
         || request.may_write && time_zone::needs_check(&session.state, !request.schemas.is_empty())
+}
+
+#[inline]
+fn may_be_barred(session: &Session, scope: &Scope, request: &Request, now: Instant) -> bool {
+    let account = session.state.common.account.as_ref();
+    !account.is_some_and(|it| scope.barred.is_clear(it.snapshot.version.revision, now))
+        && barred::concerns(&session.state, request.may_write)
 }
 
 /// Whether nothing in the session or the cluster calls for the full path, whatever the statement is.
