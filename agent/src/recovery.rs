@@ -119,13 +119,20 @@ impl Recovery {
     /// Keeps the table of commit marks short, because every check of snapshots reads it.
     async fn fold_marks(&self) -> Result<(), AdminError> {
         let mut conn = self.connect().await?;
+        // Locks on gaps would hold up commits.
+        conn.execute("SET transaction_isolation = 'READ-COMMITTED'")
+            .await?;
+        while self.is_on_duty()
+            && let old = conn.rows(&commit_marks::old_notes()).await?
+            && !old.is_empty()
+        {
+            conn.execute_within(&commit_marks::delete(&old), CLEANING_PERIOD)
+                .await?;
+        }
         let rows = conn.rows(&commit_marks::left_rows()).await?;
         if rows.is_empty() {
             return Ok(());
         }
-        // Locks on gaps would hold up commits.
-        conn.execute("SET transaction_isolation = 'READ-COMMITTED'")
-            .await?;
         conn.transaction(&commit_marks::fold(&rows), CLEANING_PERIOD)
             .await
     }

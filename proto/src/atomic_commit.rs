@@ -11,8 +11,10 @@ use crate::{ids::ReplicaSetName, prepared, wire};
 pub const SCHEMA: &str = "vitrail";
 /// The table with one row for each transaction that may still be prepared on some replica set.
 pub const DECISIONS: &str = "commit_decisions";
-/// A one-row table. Atomic commits lock the row in shared mode, and a consistent snapshot locks it exclusively.
+/// Atomic commits lock its rows in shared mode, and a reader that stops them locks exclusively.
 pub const GATE: &str = "commit_gate";
+/// Row 1 stands for all commits, and each further one for those of some keyspaces.
+pub const GATE_ROWS: u32 = 64;
 /// The XA format id of Vitrail's own branches: "VTR" in ASCII.
 pub const FORMAT: u64 = 0x56_54_52;
 /// The oldest MySQL version whose prepared transactions Vitrail trusts to survive a crash.
@@ -24,10 +26,17 @@ pub const DECISION_SECONDS_MAX: u64 = 30;
 const WITH_RECEIPTS: &str = ",+receipts";
 
 /// A text for the internal tables. A session's character sets do not change this literal.
-pub(crate) fn literal(text: &str) -> String {
+pub(crate) fn literal(text: impl AsRef<[u8]>) -> String {
+    let digits = text.as_ref().iter().flat_map(|it| [it >> 4, it & 15]);
+    let digits = digits.filter_map(|it| char::from_digit(it.into(), 16));
+    format!("x'{}'", String::from_iter(digits))
+}
+
+/// The query that locks these rows of the gate. `mode` is `SHARE` or `UPDATE`.
+pub fn lock_gate(rows: impl IntoIterator<Item = u32>, mode: &str) -> String {
+    let rows = Vec::from_iter(rows.into_iter().map(|it| it.to_string())).join(", ");
     format!(
-        "x'{}'",
-        String::from_iter(text.bytes().map(|it| format!("{it:02x}")))
+        "SELECT COUNT(*) FROM {SCHEMA}.{GATE} FORCE INDEX (PRIMARY) WHERE id IN ({rows}) LIMIT 1 FOR {mode}"
     )
 }
 

@@ -9,14 +9,19 @@ pub const COMMIT_MARKS: &str = "commit_marks";
 const CORRECTION: u64 = 1 << 62;
 /// For so long, a correction is not folded, and is a finding.
 const CORRECTION_SECONDS: u64 = 24 * 3_600;
+const NOTE_SECONDS: u64 = 60;
+/// A reader that is more commits behind gets no excuse.
+const NOTES_MAX: usize = 2_000;
 
 #[must_use]
 pub fn create_table() -> String {
     // A clone inherits the rows of its donor, so they name their own replica set. Each connection has its own rows, so that
-    // commits never wait for each other here.
+    // commits never wait for each other here. A note is a row too, which saves each commit a statement. In place of a peer it
+    // has the commit's time and mark, so that it sorts before all names.
     format!(
         "CREATE TABLE IF NOT EXISTS {SCHEMA}.{COMMIT_MARKS} (own VARBINARY(255) NOT NULL, peer VARBINARY(255) NOT NULL, \
-         connection BIGINT UNSIGNED NOT NULL, mark BIGINT UNSIGNED NOT NULL, PRIMARY KEY (own, peer, connection)) ENGINE = InnoDB"
+         connection BIGINT UNSIGNED NOT NULL, mark BIGINT UNSIGNED NOT NULL, note BLOB, \
+         PRIMARY KEY (own, peer, connection)) ENGINE = InnoDB"
     )
 }
 
@@ -27,19 +32,49 @@ fn combine(rows: impl Iterator<Item = String>) -> String {
     )
 }
 
-/// The write that adds a mark to the sums of a replica set for each of these others.
+/// The write that adds a mark to the sums of a replica set for each of these others, and leaves the commit's note.
 pub fn add<'a>(
     own: &ReplicaSetName,
     peers: impl Iterator<Item = &'a ReplicaSetName>,
-    mark: u64,
+    (mark, unix_ms, note): (u64, u64, &[u8]),
 ) -> String {
-    combine(peers.map(|peer| {
-        format!(
-            "({}, {}, CONNECTION_ID(), {mark})",
-            literal(own.as_str()),
-            literal(peer.as_str())
-        )
-    }))
+    let own = literal(own.as_str());
+    let sums = peers.map(|peer| {
+        let peer = literal(peer.as_str());
+        format!("({own}, {peer}, CONNECTION_ID(), {mark}, NULL)")
+    });
+    let note = format!(
+        "({own}, x'{unix_ms:016x}{mark:016x}', 0, 0, {})",
+        literal(note)
+    );
+    combine(sums.chain([note]))
+}
+
+/// The query for the notes of a replica set since this time. Each row has the eight bytes of a mark, and its note.
+#[must_use]
+pub fn notes(own: &ReplicaSetName, unix_ms: u64) -> String {
+    format!(
+        "SELECT RIGHT(peer, 8), note FROM {SCHEMA}.{COMMIT_MARKS} WHERE own = {} AND peer > x'{unix_ms:016x}' AND peer < x'01' LIMIT {NOTES_MAX}",
+        literal(own.as_str())
+    )
+}
+
+/// The query for the keys of some notes that no reader asks for any more, or whose router's clock was far ahead.
+#[must_use]
+pub fn old_notes() -> String {
+    format!(
+        "SELECT CONCAT('x''', HEX(own), ''', x''', HEX(peer), ''', 0') FROM {SCHEMA}.{COMMIT_MARKS} WHERE peer < x'01' \
+         AND ABS(CONV(HEX(LEFT(peer, 8)), 16, 10) / 1000 - UNIX_TIMESTAMP()) > {NOTE_SECONDS} LIMIT 2000"
+    )
+}
+
+/// Deletes rows that add nothing to a sum. It names each key, because a range would lock the rows of running commits.
+#[must_use]
+pub fn delete(keys: &[String]) -> String {
+    format!(
+        "DELETE /*+ INDEX({COMMIT_MARKS} PRIMARY) */ FROM {SCHEMA}.{COMMIT_MARKS} WHERE (own, peer, connection) IN (({})) AND mark = 0",
+        keys.join("), (")
+    )
 }
 
 /// The write that makes two sums equal again, after a part of a commit was lost for good.
@@ -48,7 +83,7 @@ pub fn correct(own: &ReplicaSetName, peer: &ReplicaSetName, marks: u64) -> Strin
     let [own, peer] = [own, peer].map(|it| literal(it.as_str()));
     combine(
         [format!(
-            "({own}, {peer}, {CORRECTION} + UNIX_TIMESTAMP(), {marks})"
+            "({own}, {peer}, {CORRECTION} + UNIX_TIMESTAMP(), {marks}, NULL)"
         )]
         .into_iter(),
     )
@@ -88,16 +123,8 @@ pub fn left_rows() -> String {
 #[must_use]
 pub fn fold(rows: &[(String, u64, u64)]) -> [String; 2] {
     let both = rows.iter().flat_map(|(sets, connection, mark)| {
-        [*connection, 0].map(|it| format!("({sets}, {it}, {mark})"))
+        [*connection, 0].map(|it| format!("({sets}, {it}, {mark}, NULL)"))
     });
-    // One key at a time, because a range would lock the rows of running commits.
-    let keys = Vec::from_iter(
-        rows.iter()
-            .map(|(sets, connection, _)| format!("({sets}, {connection})")),
-    );
-    let delete = format!(
-        "DELETE /*+ INDEX({COMMIT_MARKS} PRIMARY) */ FROM {SCHEMA}.{COMMIT_MARKS} WHERE (own, peer, connection) IN ({}) AND mark = 0",
-        keys.join(", ")
-    );
-    [combine(both), delete]
+    let keys = rows.iter().map(|it| format!("{}, {}", it.0, it.1));
+    [combine(both), delete(&Vec::from_iter(keys))]
 }

@@ -120,6 +120,16 @@ def commits(output: str) -> Figures:
     return Figures([[["what", "`multi`", "`twopc`", "ratio"], *(list(row[:4]) for row in rows)]], goals)
 
 
+def snapshots(output: str) -> Figures:
+    rows = find(r"(.+?) +([\d.]+ (?:ms|/s)) *([\d.]+ (?:ms|/s)) +(-?[\d.]+)  (\S+)", output)
+    goals = [
+        [what, f"{goal[:2]} {goal[2:]}", yes_or_no(float(ratio) <= float(goal[2:]) if goal[0] == "<" else float(ratio) >= float(goal[2:]))]
+        for what, *_, ratio, goal in rows
+        if goal != "-"
+    ]
+    return Figures([[["what", "unchecked", "checked", "ratio"], *(list(row[:4]) for row in rows)]], goals)
+
+
 def online_alter(output: str) -> Figures:
     table = [["way", "seconds", "until replicas have it", "p99 of a write, ms", "longest write, ms"]]
     ways = {}

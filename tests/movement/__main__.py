@@ -20,9 +20,11 @@ from . import (
     commit_times,
     key_times,
     move_times,
+    read_times,
     real_schemas,
     scenarios,
     sharded_schemas,
+    whole_reads,
 )
 from .cluster import Cluster
 from .expect import Failure, NotPlayed
@@ -102,6 +104,8 @@ def main() -> int:
     parser.add_argument("--list", action="store_true", help="name the scenarios, and play none")
     parser.add_argument("--time-keys", action="store_true", help="measure what keys over shards cost, and play no scenario")
     parser.add_argument("--time-commits", action="store_true", help="measure atomic commits, and play no scenario")
+    parser.add_argument("--time-reads", action="store_true", help="measure the check of snapshots, and play no scenario")
+    parser.add_argument("--read-bank", type=int, metavar="COUNT", help="look for a torn read among so many, and play no scenario")
     parser.add_argument("--time-moves", type=int, metavar="MIB", help="measure moves of so much data, and play no scenario")
     parser.add_argument("--shard", action="store_true", help="with --schemas: shard each schema as the advisor suggests, and move half of it")
     parser.add_argument("--schemas", nargs="+", type=Path, metavar="FILE", help="change every table that these SQL files create, and play no scenario")
@@ -126,11 +130,19 @@ def main() -> int:
             if not is_right:
                 keep_logs(cluster, "schemas")
         return int(not is_right)
-    if arguments.time_commits or arguments.time_keys or arguments.time_moves:
+    if arguments.read_bank:
+        with running_cluster(arguments.own_mount, (3, 3)) as cluster, Stage(cluster) as stage:
+            is_right = whole_reads.play(stage, arguments.read_bank)
+            if not is_right:
+                keep_logs(cluster, "reads")
+        return int(not is_right)
+    if arguments.time_commits or arguments.time_reads or arguments.time_keys or arguments.time_moves:
         # On a real disk, because a commit mostly waits for fsync.
         with running_cluster(wants_own_mount=False, shape=(2, 2) if arguments.time_keys else (2, 3)) as cluster, Stage(cluster) as stage:
             if arguments.time_commits:
                 commit_times.measure(stage)
+            elif arguments.time_reads:
+                read_times.measure(stage)
             elif arguments.time_keys:
                 key_times.measure(stage)
             else:

@@ -31,16 +31,16 @@ def require_atomic_commits(cluster: Cluster) -> None:
 
 def prepared(cluster: Cluster) -> dict[str, list[tuple]]:
     """The tablets that have prepared transactions."""
-    found = {alias: admin.rows("XA RECOVER") for name in SETS for alias, admin in cluster.servers(name)}
+    found = {alias: admin.rows("XA RECOVER") for name in cluster.sets for alias, admin in cluster.servers(name)}
     return {alias: rows for alias, rows in found.items() if rows}
 
 
 class Bank:
     """All balances begin at zero, and each transfer leaves a row in `entries` for either account."""
 
-    def __init__(self, stage: Stage, accounts: int = 200) -> None:
+    def __init__(self, stage: Stage, accounts: int = 200, sets: tuple[str, ...] = SETS) -> None:
         self.cluster = stage.cluster
-        self.keyspace = stage.keyspace("--sharded", "--shards=4", f"--replica-set={MAIN}", f"--replica-set={SECOND}")
+        self.keyspace = stage.keyspace("--sharded", "--shards=4", *(f"--replica-set={it}" for it in sets))
         vschema = vschema_of(accounts=("id", "xxhash"), entries=("account", "xxhash"))
         self.cluster.vtctl("vschema", "apply", "--keyspace", self.keyspace, "-", stdin=json.dumps(vschema))
         session = stage.application(self.keyspace)
@@ -54,7 +54,7 @@ class Bank:
                     until("commits are atomic", lambda other=other: other.value("SELECT @@transaction_mode") == "TWOPC")
         for first in range(0, accounts, 5000):
             session.run(f"INSERT INTO accounts (id) VALUES {', '.join(f'({it})' for it in range(first, min(first + 5000, accounts)))}")
-        self.ids = {name: self.accounts_at(name) for name in SETS}
+        self.ids = {name: self.accounts_at(name) for name in sets}
 
     def schemas(self, admin: Session) -> list[str]:
         return admin.column(f"SHOW DATABASES LIKE '{self.keyspace}$%'")
@@ -81,7 +81,7 @@ class Bank:
         with suppress(Failure):
             until("nothing is prepared", lambda: not prepared(self.cluster), pause=0.3)
         equal(prepared(self.cluster), {}, "prepared transactions")
-        for name in SETS:
+        for name in self.ids:
             sums = {
                 alias: tuple(admin.rows(f"CHECKSUM TABLE `{it}`.accounts, `{it}`.entries")[at] for it in self.schemas(admin) for at in (0, 1))
                 for alias, admin in self.cluster.servers(name)

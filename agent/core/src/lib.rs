@@ -15,6 +15,7 @@ pub mod converge;
 pub mod events;
 pub mod locks;
 pub mod memory;
+pub mod notes;
 pub mod observed;
 pub mod persisted;
 pub mod report;

@@ -43,7 +43,7 @@ async fn complete<S: Servers>(
         return Ok(plan);
     }
     let bytes_max = servers.catalog(scope).shipped_bytes_max();
-    let rows = fetch(servers, &plan.fetches, bytes_max).await?;
+    let rows = fetch(servers, &plan, bytes_max).await?;
     for part in plan.route.parts_mut() {
         if !part.text.holes.is_empty() {
             Box::pin(servers.check_receiver(part, &plan.fetches)).await?;
@@ -56,12 +56,13 @@ async fn complete<S: Servers>(
 /// Runs the fetches, and returns the rows of each as SQL text.
 async fn fetch<S: Servers>(
     servers: &mut S,
-    fetches: &[Fetch],
+    plan: &Plan,
     bytes_max: usize,
 ) -> Result<Vec<Vec<u8>>, S::Error> {
+    let fetches = &plan.fetches;
     let mut shipments: Vec<_> = fetches.iter().map(Fetch::shipment).collect();
     servers
-        .fetch(fetches, |index, row| {
+        .fetch(fetches, plan.route.parts(), |index, row| {
             shipments[index].add(row)?;
             let bytes: usize = shipments.iter().map(|it| it.bytes()).sum();
             if bytes > bytes_max {

@@ -321,7 +321,7 @@ async fn join_keys<S: Servers>(servers: &mut S, probe: &Probe) -> Result<Answer,
         });
         Ok(())
     };
-    servers.fetch(&probe.fetches, take).await?;
+    servers.fetch(&probe.fetches, &[], take).await?;
     Ok(rows.map_or(Answer::Nothing, Answer::Rows))
 }
 

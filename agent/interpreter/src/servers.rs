@@ -203,9 +203,11 @@ pub trait Servers {
     }
 
     /// Runs the queries for rows that other servers need, concurrently if it can. `take` gets each row and query index.
+    /// `then` are the parts that will run next, if they are known.
     async fn fetch(
         &mut self,
         fetches: &[Fetch],
+        then: &[Part],
         take: impl FnMut(usize, &Row) -> Result<(), Refusal>,
     ) -> Result<(), Self::Error>;
 

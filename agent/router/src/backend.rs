@@ -7,6 +7,7 @@ mod acquire;
 pub mod at_once;
 pub mod attempt;
 mod choice;
+pub mod closings;
 pub mod deferred;
 pub mod diagnostics;
 pub mod fence;
@@ -57,7 +58,7 @@ use self::attempt::Progress;
 use self::hold::Hold;
 use super::analysis::Analysis;
 use super::analysis::cache::StatementCache;
-use super::catalog::{CatalogCache, Names, Origins};
+use super::catalog::{CatalogCache, Names, Origins, Reach};
 use super::error::CommitError;
 use super::error::RouterError;
 use super::observe::digests::{DigestId, ThreadDigests};
@@ -103,6 +104,7 @@ pub struct Worker {
     /// The (server, user) pairs where a user of this router's local file has no account, and uses the routers' own.
     pub strangers: RefCell<BTreeMap<(Endpoint, String), Instant>>,
     pub catalog: CatalogCache,
+    pub closings: Arc<closings::Closings>,
     pub habits: habits::Habits,
     pub statements: StatementCache,
     /// A second worker with its own small pool. Without it, sessions whose transactions fill the main pool could not
@@ -175,6 +177,8 @@ pub struct Request {
     pub may_write: bool,
     /// Whether it is, or is a part of, a client's read of a table without locks.
     pub reads_snapshot: bool,
+    /// The rows that it may read or write.
+    pub reach: Reach,
     pub traits: Traits,
     pub untracked: Untracked,
     pub visibility: Visibility,
@@ -241,6 +245,7 @@ impl Request {
             is_read_only: false,
             may_write: false,
             reads_snapshot: false,
+            reach: Reach::ALL,
             traits: Traits::NONE,
             untracked: Untracked::Nothing,
             visibility: Visibility::All,

@@ -15,6 +15,7 @@ pub mod sequences;
 pub mod spelling;
 #[cfg(test)]
 mod tests;
+mod touches;
 mod validity;
 
 use std::borrow::Cow;
@@ -44,6 +45,7 @@ pub use self::notices::Notices;
 pub use self::plans::CachedPlan;
 use self::plans::Templates;
 use self::sequences::Counters;
+pub use self::touches::Reach;
 use self::validity::Validity;
 pub use self::validity::{TIME_WITHOUT_VERSION, Version};
 use super::error::RouterError;

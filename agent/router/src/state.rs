@@ -19,6 +19,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::sync::Arc;
 
+use vt_agent_core::notes::Touches;
 use vt_proto::atomic_commit::Xid;
 use vt_proto::epoch::Revision;
 use vt_proto::ids::ReplicaSetName;
@@ -144,6 +145,8 @@ pub struct State {
     pub waits_briefly: bool,
     /// The open transaction may have changed rows.
     pub has_written: bool,
+    /// Which rows, while `has_written`.
+    pub written: Touches,
     /// It may have locked rows by a read.
     pub has_locked: bool,
     /// It is still the one for which `Transaction` has a view.
@@ -191,6 +194,7 @@ impl State {
             is_rehearsal: false,
             waits_briefly: false,
             has_written: false,
+            written: Touches::default(),
             has_locked: false,
             has_view: false,
             relies_on_locks: false,

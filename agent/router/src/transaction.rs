@@ -13,6 +13,7 @@ mod gates;
 mod meanwhile;
 mod moves;
 mod named_locks;
+mod notes;
 mod opening;
 pub mod parallel;
 mod participants;
@@ -37,7 +38,7 @@ pub use self::branches::chosen_mode;
 use self::characteristics::Characteristics;
 pub use self::commit::Committer;
 pub use self::crossing::{may_cross, target_of_diagnostics};
-pub use self::gates::Gate;
+pub use self::gates::{Gate, WHOLE};
 use self::moves::Moves;
 pub use self::named_locks::concerns_lock;
 pub use self::opening::Opening;
@@ -77,6 +78,8 @@ pub struct Transaction {
     is_implicit: bool,
     /// The statement is run again if its snapshots differ.
     pub may_repeat: bool,
+    /// It is run again if a commit that was excused turns out to concern it.
+    pub may_excuse: bool,
     /// The replica set that the transaction has written to, with `transaction_mode = 'single'`.
     writer: Option<ReplicaSetName>,
     /// Counts the XA branches of the session, so that each has its own name.

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use vt_proto::atomic_commit::{DECISIONS, GATE, SCHEMA};
+use vt_proto::atomic_commit::{DECISIONS, GATE, GATE_ROWS, SCHEMA};
 use vt_proto::layouts::{self, LAYOUTS};
 use vt_proto::row_moves::MoveCounter;
 use vt_proto::{commit_marks, definition_version, key_history};
@@ -35,6 +35,7 @@ pub(super) async fn make_ready(conn: &mut AdminConn) -> Result<bool, AdminError>
 }
 
 async fn create(conn: &mut AdminConn) -> Result<(), AdminError> {
+    let gate_rows = Vec::from_iter((1..=GATE_ROWS).map(|it| format!("({it})"))).join(", ");
     for statement in [
         format!("CREATE DATABASE IF NOT EXISTS {SCHEMA}"),
         // Keep the first two columns in place, because restores read them from the binary log.
@@ -45,7 +46,7 @@ async fn create(conn: &mut AdminConn) -> Result<(), AdminError> {
         format!(
             "CREATE TABLE IF NOT EXISTS {SCHEMA}.{GATE} (id TINYINT NOT NULL PRIMARY KEY) ENGINE = InnoDB"
         ),
-        format!("INSERT IGNORE INTO {SCHEMA}.{GATE} VALUES (1)"),
+        format!("INSERT IGNORE INTO {SCHEMA}.{GATE} VALUES {gate_rows}"),
         MoveCounter::create_table(),
         commit_marks::create_table(),
         key_history::create_table(),

@@ -425,6 +425,7 @@ impl Servers for OneServer {
     async fn fetch(
         &mut self,
         fetches: &[Fetch],
+        _: &[Part],
         mut take: impl FnMut(usize, &Row) -> Result<(), Refusal>,
     ) -> Result<(), End> {
         for (index, fetch) in fetches.iter().enumerate() {

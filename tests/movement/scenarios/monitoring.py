@@ -13,6 +13,7 @@ from typing import Any
 from ..cluster import SECOND, Cluster, kill
 from ..copies import back_up
 from ..expect import PATIENCE_SECONDS, Cases, equal, until
+from ..metrics import fetch, pages
 from ..session import HOST
 from ..shop import Shop
 from ..stage import Stage, scenario
@@ -21,16 +22,6 @@ DOCS = Path(__file__).parents[3] / "docs"
 VARIABLES = {"$__rate_interval": "20s", "$replica_set": "main", "$cell": "zone1", "$keyspace": ".*"}
 # promtool does not read OpenMetrics, whose HELP lines lack `_total`. The names in milliseconds stay for existing users.
 ACCEPTED = ("_total no help text", "_ms metric names should not contain abbreviated units")
-
-
-def fetch(url: str) -> str:
-    with urllib.request.build_opener(urllib.request.ProxyHandler({})).open(url, timeout=PATIENCE_SECONDS) as answer:
-        return answer.read().decode()
-
-
-def pages(cluster: Cluster) -> dict[str, str]:
-    """The address of each program's HTTP server, by the name of its process."""
-    return {it["name"]: it["status_page"].rstrip("/") for it in cluster.vtctl("local", "status")["processes"]}
 
 
 class Prometheus:

@@ -32,6 +32,12 @@ def ways_to_read(bank: Bank) -> dict[str, tuple[str, tuple[str, ...], Callable[[
 
         return read
 
+    def locked(session: Session) -> object:
+        session.run("LOCK TABLES accounts READ LOCAL")
+        total = session.value(TOTAL)
+        session.run("UNLOCK TABLES")
+        return total
+
     write = "INSERT INTO visits VALUES (1) ON DUPLICATE KEY UPDATE id = id"
     ways = {}
     for name, setting, read in (
@@ -52,6 +58,8 @@ def ways_to_read(bank: Bank) -> dict[str, tuple[str, tuple[str, ...], Callable[[
         "into a variable at READ COMMITTED": ("", (COMMITTED,), within(f"{TOTAL} INTO @total", queries=["SELECT @total"])),
         "into a variable in a transaction": ("", (COMMITTED,), within("BEGIN", f"{TOTAL} INTO @total", queries=["SELECT @total"])),
         "after a write": ("", (), within("BEGIN", write, queries=halves)),
+        "under LOCK TABLES": ("", (), locked),
+        "beside a locked table": ("", (), within("BEGIN", write, queries=[f"{TOTAL} JOIN visits ON visits.id = 1 FOR SHARE OF visits"])),
         "after a savepoint": ("", (), within("BEGIN", "SAVEPOINT s", queries=halves)),
         "after a write at READ COMMITTED": ("", (COMMITTED,), within("BEGIN", write, queries=[TOTAL])),
     }
@@ -110,14 +118,15 @@ def a_part_that_is_lost_for_good_stops_only_one_reader_and_marks_are_folded(stag
     bank = Bank(stage)
     admins = [stage.admin(stage.cluster.primary(it)) for it in (MAIN, SECOND)]
     with stage.cluster.admin() as gone:
-        gone.run(f"INSERT INTO vitrail.commit_marks VALUES ('{MAIN}', '{SECOND}', CONNECTION_ID(), 12345)")
+        gone.run(f"INSERT INTO vitrail.commit_marks VALUES ('{MAIN}', '{SECOND}', CONNECTION_ID(), 12345, NULL)")
+        gone.run(f"INSERT INTO vitrail.commit_marks VALUES ('{MAIN}', x'{1:032x}', 0, 0, 'old')")
         number = gone.value("SELECT CONNECTION_ID()")
 
     def sums() -> set[int]:
         return {it.value(f"SELECT BIT_XOR(mark) FROM vitrail.commit_marks WHERE own = '{own}'") for it, own in zip(admins, (MAIN, SECOND), strict=True)}
 
     before = sums()
-    until("the row is folded", lambda: not admins[0].rows(f"SELECT 1 FROM vitrail.commit_marks WHERE connection = {number}"), pause=0.5)
+    until("the row is folded", lambda: not admins[0].rows(f"SELECT 1 FROM vitrail.commit_marks WHERE connection = {number} OR note = 'old'"), pause=0.5)
     expect(sums() == before and len(before) == 2, f"the sums were {before}, and are {sums()}")
     equal(stage.application(bank.keyspace).value(TOTAL), 0, "the total")
     equal(len(sums()), 1, "the number of different sums after a read")

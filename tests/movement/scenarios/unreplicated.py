@@ -208,7 +208,7 @@ def a_program_that_no_router_has_checked_is_a_finding(stage: Stage) -> None:
 
 @scenario(343)
 def a_program_that_no_router_has_checked_does_not_run(stage: Stage) -> None:
-    cases, name, admin = Cases(), stage.keyspace(), stage.admin()
+    cases, name, other, admin = Cases(), stage.keyspace(), stage.keyspace(), stage.admin()
     stage.application(name).run("CREATE EVENT e ON SCHEDULE EVERY 1 DAY STARTS NOW() + INTERVAL 1 DAY DO CALL p()")
     stage.callback(admin.run, f"DROP TABLE {name}.c, {name}.t, {name}.log")
     admin.run(
@@ -220,10 +220,10 @@ def a_program_that_no_router_has_checked_does_not_run(stage: Stage) -> None:
         "CREATE FUNCTION f() RETURNS INT DETERMINISTIC BEGIN CALL p(); RETURN 1; END",
         "CREATE VIEW v AS SELECT f()",
         "CREATE TRIGGER gone AFTER DELETE ON log FOR EACH ROW CALL p()",
+        f"CREATE PROCEDURE {other}.far() CALL {name}.p()",
     )
     # That is a new revision, as a migration or restore would bring.
-    other = stage.keyspace()
-    admin.run(f"CREATE PROCEDURE {other}.far() CALL {name}.p()")
+    stage.keyspace()
     event = f"SELECT definer, status FROM information_schema.events WHERE event_schema = '{name}'"
     [(definer, _)] = admin.rows(event)
     session = connect(stage, name, client_flag=CLIENT.MULTI_STATEMENTS)

@@ -54,6 +54,7 @@ def no_read_by_a_lookup_misses_a_row_that_changes_shards(stage: Stage) -> None:
     require_atomic_commits(stage.cluster)
     outcomes: Counter[tuple[str, ...]] = Counter()
     reads = {"SELECT number FROM member WHERE number = 1": [1], "SELECT COUNT(*) FROM member WHERE team = 7": [2], "SELECT 0 FROM member WHERE number IN (1, 2)": [0, 0]}
+    reads |= {"SELECT LAST_INSERT_ID() FROM member WHERE number = 1": [0]}
     for kind in KINDS:
         bank = members(stage, kind)
 

@@ -6,9 +6,9 @@ from pathlib import Path
 
 from movement.cluster import Cluster
 
-from . import blog, warehouses
+from . import blog, late_joins, warehouses
 
-APPLICATIONS = {"in-place-tpcc": warehouses.play, "in-place-wordpress": blog.play}
+APPLICATIONS = {"in-place-tpcc": warehouses.play, "in-place-wordpress": blog.play, "in-place-late-joins": late_joins.play}
 
 
 def main(names: list[str]) -> None:

@@ -12,9 +12,9 @@ from movement.session import HOST
 RECORDING_SECONDS = 30
 
 
-def create_keyspace(cluster: Cluster, keyspace: str) -> None:
+def create_keyspace(cluster: Cluster, keyspace: str, *options: str) -> None:
     """Also tells the application's programs where it is. Their router is that of a replica."""
-    cluster.vtctl("keyspace", "create", keyspace, "--replica-set", MAIN)
+    cluster.vtctl("keyspace", "create", keyspace, "--replica-set", MAIN, *options)
     cluster.vtctl("user", "grant", USER, "read,write,ddl", keyspace)
     port = cluster.routers[cluster.replicas()[0]]
     os.environ.update(VT_HOST=HOST, VT_PORT=str(port), VT_USER=USER, VT_PASSWORD=cluster.password, VT_DATABASE=keyspace)

@@ -26,6 +26,7 @@ TERMINALS = 4
 KEY_PAGE = Path(__file__).parents[3] / "docs" / "operations" / "add-a-primary-key.md"
 # About 210,000 rows.
 tpcc.WAREHOUSES, tpcc.DISTRICTS, tpcc.CUSTOMERS, tpcc.ITEMS = 20, 10, 150, 7_500
+tpcc.REMOTE_LINES = 0.01
 WANTED = {
     "warehouse": "by w_id", "district": "by d_w_id", "customer": "by c_w_id", "orders": "by o_w_id", "new_order": "by no_w_id",
     "order_line": "by ol_w_id", "stock": "by s_w_id", "item": "reference",
@@ -34,7 +35,7 @@ WANTED = {
 PASSING_ERRORS = {1205, 1213, 2006, 2013, 2055, *range(9001, 9020)}
 
 
-def terminal(number: int, stop: Event, commits: Any) -> tuple[list[tuple[int, int, int]], Counter[str]]:
+def terminal(number: int, stop: Event, commits: Any, pause: float) -> tuple[list[tuple[int, int, int]], Counter[str]]:
     """Returns the acknowledged orders, and how often each kind of transaction and each error occurred."""
     dice = tpcc.dice = random.Random(number)
     # Half of the terminals prepare their statements.
@@ -49,7 +50,7 @@ def terminal(number: int, stop: Event, commits: Any) -> tuple[list[tuple[int, in
         except mysql.connector.Error as error:
             if error.errno not in PASSING_ERRORS:
                 raise RuntimeError(f"{kind.__name__}: {error}") from None
-            counts.update([f"failed {kind.__name__}", f"error {error.errno}"])
+            counts.update([f"failed {kind.__name__}", f"error {error.errno}", *["late join"] * ("further replica set" in str(error))])
             try:
                 tpcc.connection.rollback()
             except mysql.connector.Error:
@@ -59,14 +60,14 @@ def terminal(number: int, stop: Event, commits: Any) -> tuple[list[tuple[int, in
         commits[number] += 1
         if kind is tpcc.new_order and result != "no such item":
             orders.append((*place, result[0]))
-        time.sleep(0.02)
+        time.sleep(pause)
     return orders, counts
 
 
 class Load:
-    def __init__(self, pool: ProcessPoolExecutor, stop: Event, commits: Any) -> None:
+    def __init__(self, pool: ProcessPoolExecutor, stop: Event, commits: Any, pause: float) -> None:
         self.commits = commits
-        self.terminals = [pool.submit(terminal, it, stop, commits) for it in range(TERMINALS)]
+        self.terminals = [pool.submit(terminal, it, stop, commits, pause) for it in range(TERMINALS)]
 
     def goes_on(self) -> None:
         """Waits until every terminal has made more transactions."""
@@ -81,18 +82,18 @@ class Load:
 
 
 @contextlib.contextmanager
-def running_load() -> Iterator[Load]:
+def running_load(pause: float = 0.02) -> Iterator[Load]:
     context = multiprocessing.get_context("spawn")
     with context.Manager() as manager, ProcessPoolExecutor(TERMINALS, context) as pool:
         stop = manager.Event()
         try:
-            yield Load(pool, stop, manager.list([0] * TERMINALS))
+            yield Load(pool, stop, manager.list([0] * TERMINALS), pause)
         finally:
             stop.set()
 
 
-def check_conditions(cluster: Cluster, when: str) -> None:
-    with cluster.application(KEYSPACE) as session:
+def check_conditions(cluster: Cluster, when: str, keyspace: str = KEYSPACE) -> None:
+    with cluster.application(keyspace) as session:
         for number, sql in tpcc.CONDITIONS.items():
             equal(session.rows(sql), [], f"rows that contradict condition {number} {when}")
     print(f"all {len(tpcc.CONDITIONS)} conditions hold {when}", flush=True)
@@ -141,14 +142,20 @@ def add_key_to_history(cluster: Cluster) -> None:
     cluster.vtctl("workflow", "complete", f"{KEYSPACE}.history")
 
 
-def play(cluster: Cluster) -> None:
-    create_keyspace(cluster, KEYSPACE)
+def fill() -> int:
+    """Returns the rows of `history`."""
     tpcc.connect()
     list(tpcc.schema())
     loaded = dict(tpcc.load())["history"][0][0]
     # Condition 10 searches by these columns.
     tpcc.ask("CREATE INDEX by_customer ON history (h_c_w_id, h_c_d_id, h_c_id)")
     tpcc.connection.close()
+    return loaded
+
+
+def play(cluster: Cluster) -> None:
+    create_keyspace(cluster, KEYSPACE)
+    loaded = fill()
     with running_load() as load:
         load.goes_on()
         best, vschema = suggest(cluster, KEYSPACE)

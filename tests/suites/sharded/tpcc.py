@@ -11,6 +11,8 @@ import mysql.connector
 from steps import step
 
 WAREHOUSES, DISTRICTS, CUSTOMERS, ITEMS, TRANSACTIONS = 3, 4, 20, 50, 150
+# The share of order lines that name any warehouse. The specification has 1 % for another one.
+REMOTE_LINES = 0.1
 DAY = datetime.datetime(2026, 1, 31, 12)
 PREPARED = os.environ.get("VT_PREPARED") == "1"
 
@@ -129,7 +131,7 @@ def load():
 
 def new_order(warehouse, district, customer):
     lines = [
-        (dice.randint(1, ITEMS), dice.randint(1, 10), dice.randint(1, WAREHOUSES) if dice.random() < 0.1 else warehouse)
+        (dice.randint(1, ITEMS), dice.randint(1, 10), dice.randint(1, WAREHOUSES) if dice.random() < REMOTE_LINES else warehouse)
         for _ in range(dice.randint(5, 15))
     ]
     # One in a hundred ends with an item that is not there.

@@ -61,6 +61,7 @@ impl Pair {
         println!("{}: keys {keys:?}\n{0}: append {append:?}", self.level);
         let is_allowed = |it: &&str| {
             append::OF_REPEATABLE_READ.contains(it)
+                || *it == append::OUT_OF_ORDER
                 || self.level == LEVELS[0] && append::OF_READ_COMMITTED.contains(it)
         };
         ensure!(keys.anomalies.is_empty() && append.anomalies.keys().all(is_allowed));
@@ -247,7 +248,10 @@ async fn workloads_show_the_allowed_anomalies_on_a_plain_server() -> anyhow::Res
         let pair = Pair::create(setup, &number.to_string()).await?;
         let mut allowed = BTreeSet::from(append::OF_REPEATABLE_READ);
         allowed.extend(append::OF_READ_COMMITTED.iter().filter(|_| number == 0));
-        ensure!(pair.check(pair.run().await?).await? == allowed);
+        let mut found = pair.check(pair.run().await?).await?;
+        // On one server it is an ordinary read skew.
+        found.retain(|it| number > 0 || *it != append::OUT_OF_ORDER);
+        ensure!(found == allowed);
     }
     Ok(())
 }

@@ -106,6 +106,9 @@ pub struct Template {
     sequence: Option<Sequence>,
     /// Whether this is a write, whose plan depends on the table's keys.
     needs_keys: bool,
+    is_write: bool,
+    /// It may change a row with another keyspace id, which has the same value of a waived key.
+    is_upsert: bool,
     vindex: Arc<Vindex>,
     table: Vec<u8>,
     /// Where the table name is: the number of literals before it, then its span counted from the last of them.
@@ -168,6 +171,11 @@ impl Template {
                 .map(|it| it.0),
             needs_keys: statement.kind() != NodeKind::Query
                 && KeyedTable::of(statement, table).is_some(),
+            is_write: statement.kind() != NodeKind::Query,
+            is_upsert: tree
+                .items(tree.root(), NodeKind::OnDuplicate)
+                .next()
+                .is_some(),
             vindex: Arc::clone(&primary.vindex),
             table: table.name.clone(),
             segment,
@@ -180,6 +188,15 @@ impl Template {
 
     pub fn table(&self) -> &[u8] {
         &self.table
+    }
+
+    pub fn is_write(&self) -> bool {
+        self.is_write
+    }
+
+    /// Whether all rows that it reads or changes in its table have the statement's keyspace id.
+    pub fn keeps_to_id(&self) -> bool {
+        !self.is_upsert
     }
 
     pub fn needs_keys(&self) -> bool {

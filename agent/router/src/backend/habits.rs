@@ -17,9 +17,18 @@ const CAUTION: Duration = Duration::from_millis(100);
 
 #[derive(Debug, Default)]
 pub struct Habits {
-    classes: RefCell<BTreeMap<Class, (Trust, Vec<Target>)>>,
+    classes: RefCell<BTreeMap<Class, Habit>>,
     /// When snapshots have last differed.
     differed: Cell<Option<Instant>>,
+}
+
+#[derive(Debug)]
+struct Habit {
+    /// That it needs no further replica set, and which ones it has needed.
+    trust: Trust,
+    sets: Vec<Target>,
+    /// That it reads no further keyspace.
+    keeps_to_keyspaces: Trust,
 }
 
 impl Habits {
@@ -37,20 +46,34 @@ impl Habits {
             return Some(Vec::new());
         };
         match self.classes.borrow().get(&class) {
-            Some((trust, sets)) => (!trust.is_given()).then(|| sets.clone()),
+            Some(Habit { trust, sets, .. }) => (!trust.is_given()).then(|| sets.clone()),
             None => (!Trust::new(class.is_transaction).is_given()).then(Vec::new),
         }
     }
 
-    /// One of them has ended, after reads of these further replica sets.
-    pub fn note(&self, class: Class, later: &[Target]) {
+    pub fn keeps_to_keyspaces(&self, class: Option<Class>) -> bool {
+        let all = self.classes.borrow();
+        let habit = class.and_then(|it| all.get(&it));
+        habit.is_some_and(|it| it.keeps_to_keyspaces.is_given())
+    }
+
+    /// One of them has ended, after reads of these further replica sets. `has_left`: it went on to a further keyspace.
+    pub fn note(&self, class: Class, later: &[Target], has_left: Option<bool>) {
         let mut all = self.classes.borrow_mut();
         if all.len() >= CLASSES_MAX {
             all.clear();
         }
-        let (trust, sets) = all
-            .entry(class)
-            .or_insert_with(|| (Trust::new(class.is_transaction), Vec::new()));
+        let new = Trust::new(class.is_transaction);
+        let Habit {
+            trust,
+            sets,
+            keeps_to_keyspaces,
+        } = all.entry(class).or_insert(Habit {
+            trust: new,
+            sets: Vec::new(),
+            keeps_to_keyspaces: new,
+        });
+        has_left.inspect(|it| keeps_to_keyspaces.note(*it));
         trust.note(!later.is_empty());
         for target in later {
             if sets.len() < SETS_MAX && !sets.contains(target) {

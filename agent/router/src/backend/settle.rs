@@ -213,6 +213,12 @@ fn note_writes(state: &mut State, request: &Request, summary: &Summary) {
     };
     // A refused write must not count, because a read-only transaction could not record an atomic commit's decision.
     let is_read_only = summary.error == Some(READ_ONLY_TRANSACTION);
+    if !is_over && request.writes() {
+        if !state.has_written {
+            state.written.clear();
+        }
+        request.reach.iter().for_each(|it| state.written.add(it));
+    }
     state.has_written = !is_over && (state.has_written || request.writes() && !is_read_only);
     state.has_locked =
         !is_over && (state.has_locked || request.traits.intersects(Traits::LOCKING_READ));

@@ -5,6 +5,8 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Instant;
 
+use super::Reach;
+use vt_agent_core::notes::Touch;
 use vt_planner::sharding::{Part, Sequence, Template};
 use vt_proto::epoch::Revision;
 use vt_proto::routing::KeyspaceRoute;
@@ -33,6 +35,8 @@ pub struct CachedPlan {
     pub names: Rc<Names>,
     route: Arc<KeyspaceRoute>,
     targets: Rc<[Target]>,
+    /// What it touches, and whether the statement's keyspace id narrows that.
+    touch: (Touch, bool),
     modes: Modes,
     /// The variables of the last session that had these `modes`, so that it need not look them up again.
     settings: RefCell<Rc<Settings>>,
@@ -53,6 +57,15 @@ impl CachedPlan {
     #[must_use]
     pub fn target(&self, shard: usize) -> Target {
         self.targets[shard].clone()
+    }
+
+    #[inline]
+    #[must_use]
+    pub fn reach(&self, id: &[u8]) -> Reach {
+        Reach::One(match self.touch {
+            (touch, true) if self.template.keeps_to_id() => touch.with_id(id),
+            (touch, _) => touch,
+        })
     }
 
     #[must_use]
@@ -89,6 +102,7 @@ impl CatalogCache {
             names: Rc::clone(&known.names),
             route: Arc::clone(&known.route),
             targets: Rc::clone(&known.targets),
+            touch: known.touch_of(template.table(), template.is_write()),
             modes: dialect.1,
             settings: RefCell::new(Rc::clone(&state.common.settings)),
             counts: (known.notices, self.changes.get()),
@@ -140,13 +154,13 @@ impl CatalogCache {
         sql: &[u8],
         state: &State,
         out: &mut Vec<u8>,
-    ) -> Option<Target> {
+    ) -> Option<(Target, Reach)> {
         let plan = self.cached_plan(catalog, sql, state)?;
         let (template, skeleton) = (&plan.template, self.skeleton.borrow());
         let id = template.id(sql, &skeleton, &state.common.lex)?;
         let shard = self.shard_for(&plan, &id, template.explicit_id(sql, &skeleton))?;
         template.write(sql, template.table_name(&skeleton), plan.schema(shard), out);
-        Some(plan.target(shard))
+        Some((plan.target(shard), plan.reach(&id)))
     }
 
     /// Caches a plan for statements that differ only in their literals, if it is valid for them.

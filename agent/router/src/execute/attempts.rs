@@ -159,6 +159,7 @@ impl Attempts<'_, '_> {
 
     fn begin_attempt(&mut self, (repeats, conflicts): (u8, u8), analysis: &Analysis) {
         self.executor.transaction.may_repeat = conflicts == 0;
+        self.executor.transaction.may_excuse = conflicts < REPEATS_MAX;
         self.executor.context.repeats = repeats;
         if !analysis.is_read_only
             && self
@@ -176,6 +177,7 @@ impl Attempts<'_, '_> {
 
     fn end_attempt(&mut self) {
         self.executor.transaction.may_repeat = false;
+        self.executor.transaction.may_excuse = false;
         self.executor.context.new_ids = None;
         self.executor.context.relies_on_gaps = false;
         if let Some(mut watches) = self.executor.context.watches.take() {

@@ -10,7 +10,7 @@ use crate::backend::own_account::OwnAccount;
 use crate::backend::{Failure, Target, Worker, settle};
 use crate::error::CommitError;
 use crate::state::State;
-use crate::transaction::{Gate, Reading};
+use crate::transaction::{Gate, Reading, WHOLE};
 
 pub(super) struct CommitWatch {
     targets: Vec<Target>,
@@ -55,7 +55,7 @@ impl CommitWatch {
             return Ok(self
                 .gate
                 .insert(Gate::new(worker, own, self.targets.clone()))
-                .close(worker)
+                .close(worker, WHOLE)
                 .await?);
         }
         for differed in 0.. {

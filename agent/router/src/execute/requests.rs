@@ -14,6 +14,7 @@ use crate::backend::internal::without_error;
 use crate::backend::sink::Goal;
 use crate::backend::streams::Streams;
 use crate::backend::{Failure, PreparedUse, Request, Target, Worker};
+use crate::catalog::Reach;
 use crate::error::RouterError;
 use crate::net::socket::Channel;
 use crate::observe::metrics::QueryKind;
@@ -56,10 +57,18 @@ impl Executor<'_> {
         let mut request = internal::request(&statement.sql, self.state)?;
         request.target.clone_from(&statement.target);
         request.reads_snapshot &= self.context.reads_snapshot;
+        request.reach = self.reach_of(&statement.sql, request.writes());
         request.names.clone_from(&self.context.names);
         request.origins.clone_from(&self.context.origins);
         self.context.spare_connection(&mut request);
         Ok(request)
+    }
+
+    pub fn reach_of(&self, planned: &[u8], writes: bool) -> Reach {
+        match self.context.has_checked_functions {
+            true => Reach::ALL,
+            false => self.worker.catalog.reach_of(planned, writes, self.state),
+        }
     }
 
     /// Builds a request. With `is_binary` the statement is prepared and executed, and the caller must close it.

@@ -20,7 +20,7 @@ use super::moves::Watcher;
 use super::planner_thread::PlannerRun;
 use super::requests::unsharded_target;
 use super::sequences::Sequences;
-use super::snapshot::spread_snapshot;
+use super::snapshot::{spread_snapshot, stand_ins};
 use super::undo::Undo;
 use super::vexplain::{STEPS_MAX, SentStatement};
 use super::{Executor, ServerStatement};
@@ -332,6 +332,7 @@ impl Servers for Executor<'_> {
     async fn fetch(
         &mut self,
         fetches: &[Fetch],
+        then: &[Part],
         mut take: impl FnMut(usize, &Row) -> Result<(), Refusal>,
     ) -> Result<(), Failure> {
         if self.state.pins.has_temporary_table {
@@ -342,8 +343,9 @@ impl Servers for Executor<'_> {
         }
         let request =
             |it: &Fetch| self.request_for(&self.statement_at(Some(&it.part), it.part.sql(&[]))?);
-        let requests = fetches.iter().map(request).collect::<Result<_, _>>()?;
-        let (started, mut counts) = (Instant::now(), vec![(0, Duration::ZERO); fetches.len()]);
+        let mut requests = fetches.iter().map(request).collect::<Result<Vec<_>, _>>()?;
+        requests.extend(stand_ins(self, fetches, then)?);
+        let (started, mut counts) = (Instant::now(), vec![(0, Duration::ZERO); requests.len()]);
         let read = self.read_in_parallel(requests, async |mut streams, client| {
             while !streams.is_over() {
                 fill(&mut streams, client).await?;

@@ -2,7 +2,7 @@
 //! in one that the router starts, so that all their parts see the same commits.
 
 use vt_interpreter::prepare_again;
-use vt_planner::sharding::{Part, Plan, Route};
+use vt_planner::sharding::{Fetch, Part, Plan, Route};
 use vt_wire::packet::put_packet;
 
 use super::merge::RowSender;
@@ -10,9 +10,9 @@ use super::moves::Watcher;
 use super::zerofill::Widths;
 use super::{Context, Describer, Executor, Reply};
 use crate::analysis::Analysis;
-use crate::backend::Failure;
 use crate::backend::diagnostics::Diagnostics;
 use crate::backend::sink::{KEPT_LENGTH_MAX, write_within};
+use crate::backend::{Failure, Request};
 use crate::catalog::StatementCatalog;
 use crate::error::RouterError;
 use crate::transaction::is_strict;
@@ -44,6 +44,26 @@ pub(super) async fn spread_snapshot(
         executor.open_snapshot(Some(first)).await?;
     }
     Ok(())
+}
+
+/// Queries without rows that run beside a statement's first fetches, on the replica sets that it will read `then`. So all its
+/// snapshots are opened and checked in that round trip.
+pub(super) fn stand_ins(
+    executor: &Executor<'_>,
+    fetches: &[Fetch],
+    then: &[Part],
+) -> Result<Vec<Request>, RouterError> {
+    let is_first = executor.context.plain_read.is_some()
+        && executor.transaction.is_implicit()
+        && !executor.state.has_view;
+    let is_new = |part: &&Part| is_first && fetches.iter().all(|it| it.part.set != part.set);
+    let stand_in = |part: &Part| {
+        let sql = b"SELECT 0 FROM DUAL WHERE FALSE".to_vec();
+        let mut request = executor.request_for(&executor.statement_at(Some(part), sql)?)?;
+        (request.reads_snapshot, request.reach) = (true, executor.reach_of(&part.sql(&[]), false));
+        Ok(request)
+    };
+    then.iter().filter(is_new).map(stand_in).collect()
 }
 
 impl Context {

@@ -120,6 +120,7 @@ pub struct Metrics {
     pub deadlocks: Counter,
     pub snapshot_checks: Counter,
     pub snapshot_retries: Counter,
+    pub snapshot_excuses: Counter,
     pub snapshot_gates: Counter,
     pub snapshot_failures: Counter,
     pub torn_commits: Counter,
@@ -166,6 +167,7 @@ impl Default for Metrics {
             deadlocks: Counter::default(),
             snapshot_checks: Counter::default(),
             snapshot_retries: Counter::default(),
+            snapshot_excuses: Counter::default(),
             snapshot_gates: Counter::default(),
             snapshot_failures: Counter::default(),
             torn_commits: Counter::default(),
@@ -307,6 +309,11 @@ impl Metrics {
                 "snapshot_retries",
                 "Times that such snapshots were opened again, because they had different commits",
                 &self.snapshot_retries,
+            ),
+            (
+                "snapshot_excuses",
+                "Times that such snapshots differed only in commits that did not concern the read",
+                &self.snapshot_excuses,
             ),
             (
                 "snapshot_gates",

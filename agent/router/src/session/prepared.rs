@@ -195,10 +195,11 @@ impl Session {
             || self.rewriter().suspect(sql, &request.schemas).is_some()
         {
             let whole = over_shards.unwrap_or_else(|| Rc::from(&join_payload(&text)[1..]));
-            request.target = Box::pin(self.execute_over_shards(incoming, id, &whole)).await?;
-            if request.target.is_none() {
+            let aimed = Box::pin(self.execute_over_shards(incoming, id, &whole)).await?;
+            let Some((target, reach)) = aimed else {
                 return Ok(());
-            }
+            };
+            (request.target, request.reach) = (Some(target), reach);
             request.names.clone_from(&self.context.names);
         } else {
             request.target = self.state.sharded_lease_target();
@@ -223,6 +224,7 @@ impl Session {
         if self.transaction.has_pending(&self.state) {
             Box::pin(self.begin_with_pending(sql, request.traits)).await?;
         }
+        pin!(self.refuse_barred(&request.schemas, (sql, request.writes()))).await?;
         if request.traits.contains(Traits::IMPLICIT_COMMIT)
             && let Some(reply) = Box::pin(self.alter_online(sql)).await?
         {
@@ -235,8 +237,6 @@ impl Session {
         {
             Box::pin(check_writes(&mut self.executor(), sql)).await?;
         }
-        let may_write = request.may_write || request.traits.contains(Traits::STORED_FUNCTION);
-        pin!(self.refuse_barred(&request.schemas, (sql, may_write))).await?;
         Ok(None)
     }
 

@@ -22,6 +22,7 @@ use crate::analysis::{
 };
 use crate::backend::user_variable::read_variable;
 use crate::backend::{Request, Worker};
+use crate::catalog::Reach;
 use crate::definitions::may_outdate;
 use crate::error::RouterError;
 use crate::execute::{ConsistentSnapshot, fetch_counts, has_limits};
@@ -69,6 +70,10 @@ impl Session {
         if self.transaction.has_pending(&self.state) {
             Box::pin(self.begin_with_pending(sql, analysis.traits)).await?;
         }
+        if is_query(&analysis.first.kind) || analysis.needs != Needs::NONE {
+            let may_write = analysis.may_write || analysis.traits.contains(Traits::STORED_FUNCTION);
+            pin!(self.refuse_barred(&analysis.schemas, (sql, may_write))).await?;
+        }
         if is_rare(&analysis.first.kind)
             && let Some(reply) = Box::pin(self.answer_rare(sql)).await?
         {
@@ -87,10 +92,6 @@ impl Session {
         if may_need_write_check(&analysis, sql, &self.state) || may_end_part(&self.transaction, sql)
         {
             Box::pin(check_writes(&mut self.executor(), sql)).await?;
-        }
-        if is_query(&analysis.first.kind) || analysis.needs != Needs::NONE {
-            let may_write = analysis.may_write || analysis.traits.contains(Traits::STORED_FUNCTION);
-            pin!(self.refuse_barred(&analysis.schemas, (sql, may_write))).await?;
         }
         let is_named = is_alone && is_named_statement(&analysis.first.kind);
         if is_named && Box::pin(self.named_statement(incoming, &analysis)).await? {
@@ -358,10 +359,11 @@ impl Session {
         self.forget_columns(&analysis);
         let catalog = self.catalog_for(&analysis);
         let (mut target, names) = (None, catalog.as_ref().and_then(|it| it.names()));
+        let mut reach = Reach::ALL;
         if let Some(catalog) = catalog {
             let text;
-            (target, text) = match self.cached_text(&catalog, sql) {
-                Some((target, text)) => (Some(target), text),
+            (target, reach, text) = match self.cached_text(&catalog, sql) {
+                Some(((target, reach), text)) => (Some(target), reach, text),
                 None => {
                     let form = ReplyForm {
                         sequence,
@@ -370,7 +372,11 @@ impl Session {
                     };
                     // Boxed, or every session would carry the memory for this future.
                     match Box::pin(self.run_sharded(catalog, sql, &analysis, form)).await? {
-                        Some(text) => (text.target, text.sql),
+                        Some(it) => (
+                            it.target,
+                            self.reach_of_planned((sql, &analysis), &it.sql),
+                            it.sql,
+                        ),
                         None if was_myisam => {
                             Box::pin(engine::warn_of_engine(&mut self.executor())).await;
                             return Ok(());
@@ -397,6 +403,7 @@ impl Session {
         (request.only_ends, request.uploads) = (request.only_ends && is_alone, uploads);
         (request.digest, request.target, request.names) = (Some(digest), target, names);
         (request.origins, request.outdates) = (self.context.origins.take(), outdates);
+        request.reach = reach;
         trace_query(&self.worker, &self.state, &mut request, length);
         match is_alone {
             true if was_myisam => Box::pin(self.run_as_innodb(request, sequence, kind)).await,

@@ -5,6 +5,7 @@ use std::time::Instant;
 use super::{Session, Unanswered};
 use crate::analysis::Analysis;
 use crate::backend::Target;
+use crate::catalog::Reach;
 use crate::catalog::StatementCatalog;
 use crate::execute::{Attempts, Reply, ServerStatement, record_digest};
 use crate::local::LocalReply;
@@ -32,7 +33,7 @@ impl Session {
         &mut self,
         catalog: &StatementCatalog,
         sql: &[u8],
-    ) -> Option<(Target, Vec<u8>)> {
+    ) -> Option<((Target, Reach), Vec<u8>)> {
         if crate::backend::settle::has_unread_insert_id(&self.state) {
             return None;
         }
@@ -49,6 +50,26 @@ impl Session {
         // With several shards, MySQL generates no ids (a sequence does), so LAST_INSERT_ID() must not change.
         self.context.keeps_insert_id = catalog.home().is_some_and(|it| it.shards.len() > 1);
         Some((target, text))
+    }
+
+    /// What a statement reaches that was just planned for one server. If that has left a cached plan, it knows more.
+    pub(super) fn reach_of_planned(
+        &mut self,
+        (sql, analysis): (&[u8], &Analysis),
+        planned: &[u8],
+    ) -> Reach {
+        let is_open = self.state.is_in_transaction() || !self.state.is_autocommit();
+        let catalog = is_open.then(|| self.catalog_for(analysis)).flatten();
+        let mut text = Vec::new();
+        let known = catalog.and_then(|it| {
+            self.worker
+                .catalog
+                .known_text(&it, sql, &self.state, &mut text)
+        });
+        match known {
+            Some((_, reach)) if text == planned => reach,
+            _ => self.executor().reach_of(planned, analysis.may_write),
+        }
     }
 
     /// Runs a sharded statement and replies to the client. If one server suffices, returns the SQL for it instead.

@@ -33,6 +33,7 @@ pub fn new_worker(
         shunned: Default::default(),
         strangers: Default::default(),
         catalog: CatalogCache::new(Arc::clone(&shared.notices)),
+        closings: Arc::clone(&shared.closings),
         habits: Default::default(),
         statements: Default::default(),
         side: None,

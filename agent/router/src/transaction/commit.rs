@@ -10,6 +10,7 @@ use vt_wire::error_code::SYNTAX_ERROR;
 use vt_wire::scanner::Summary;
 
 use super::branches::{commit_alone, end, rows_of_step, step};
+use super::notes::Marking;
 use super::together::finish;
 use super::two_phases::Plan;
 use super::{COMMIT, ROLLBACK, Transaction, first_name};
@@ -167,15 +168,12 @@ impl Transaction {
                 return Err(CommitError::Unsupported(sets.0, sets.1).into());
             }
         };
-        let first = own
-            .lease
-            .as_ref()
-            .filter(|_| own.has_written)
-            .map(|it| it.place.replica_set.clone());
+        let states = self.others.iter().map(|it| &it.state).chain([&*own]);
+        let writers = Vec::from_iter(states.filter(|it| it.has_written));
+        let marking = Marking::of(&writers, &worker.topology.load().cluster_id);
         let plan = Plan {
             id: self.commit_id(),
-            writers: Vec::from_iter(prepared_at.iter().cloned().chain(first)),
-            mark: rand::random(),
+            marking,
             rounds,
             prepared_at,
         };

@@ -1,4 +1,4 @@
-//! Stops the atomic commits between some replica sets, and waits for those that are half done. It locks the gate row of each
+//! Stops the atomic commits between some replica sets, and waits for those that are half done. It locks rows of the gate of each
 //! replica set with the router's own account.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
 use vt_agent_core::snapshots::Pair;
-use vt_proto::atomic_commit::{GATE, SCHEMA, Xid};
+use vt_proto::atomic_commit::{Xid, lock_gate};
 use vt_proto::commit_marks;
 
 use super::branches::{rows_of_step, run_step};
@@ -22,6 +22,9 @@ const WAIT_MAX: Duration = Duration::from_secs(2);
 const SILENCE_SECONDS_MAX: u64 = 5;
 const PAUSE: Duration = Duration::from_millis(1);
 
+/// The row that every commit locks.
+pub const WHOLE: &[u32] = &[1];
+
 /// Call [`Gate::release`] in the end, whatever has failed.
 pub struct Gate {
     /// In the order of their names, in which commits lock them too.
@@ -36,7 +39,8 @@ impl Gate {
         Self { targets, states }
     }
 
-    pub async fn close(&mut self, worker: &Worker) -> Result<(), RouterError> {
+    /// `rows` is [`WHOLE`], or those of some keyspaces.
+    pub async fn close(&mut self, worker: &Worker, rows: &[u32]) -> Result<(), RouterError> {
         let side = worker.side();
         worker.metrics.snapshot_gates.inc();
         // Get all connections before the first lock, because that may wait for the pool or for a primary.
@@ -46,7 +50,7 @@ impl Gate {
             // Pin the connection, so that it is reset afterwards and does not time out in the pool.
             gate.pins.state = true;
         }
-        let lock = format!("SELECT 1 FROM {SCHEMA}.{GATE} WHERE id = 1 FOR UPDATE");
+        let lock = lock_gate(rows.iter().copied(), "UPDATE");
         for (gate, target) in self.states.iter_mut().zip(&self.targets) {
             match run_step(side, gate, &lock).await {
                 Err(error) if error.code() == LOCK_WAIT_TIMEOUT => return Err(blocked(target)),

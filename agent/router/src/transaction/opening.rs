@@ -1,15 +1,16 @@
 //! Opens the snapshots of a transaction so that they have the same atomic commits. `vt_agent_core::snapshots` decides what
 //! follows if they differ.
 
+mod comparing;
+
 use std::cell::RefCell;
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep, timeout};
-use vt_agent_core::snapshots::{Pair, Reader, Servers, Step};
+use vt_agent_core::notes::Touches;
+use vt_agent_core::snapshots::{Reader, Servers, Step};
 
 use super::branches::roll_back_alone;
-use super::gates::Gate;
 use super::participants::{Joining, Participant, join};
 use super::sums::Reading;
 use super::together::finish;
@@ -47,6 +48,8 @@ pub struct Opening<'a> {
     seats: Vec<Seat>,
     /// The statements that begin the session's own part again.
     beginning: Vec<Vec<u8>>,
+    /// What later reads are likely to ask of any replica set. `None` if no commit may be excused.
+    expected: Option<Touches>,
 }
 
 fn is_at(state: &State, target: &Target) -> bool {
@@ -127,6 +130,7 @@ impl<'a> Opening<'a> {
         needed: Vec<Target>,
     ) -> Result<(), Failure> {
         transaction.end_view(worker, own);
+        transaction.view.reads.begin();
         let wanted = Wanted {
             needed,
             spare: Vec::new(),
@@ -184,10 +188,14 @@ impl<'a> Opening<'a> {
             own,
             seats,
             beginning,
+            expected: None,
         })
     }
 
     async fn run(mut self, begins_at_gate: bool) -> Result<(), Failure> {
+        if !begins_at_gate {
+            self.expect_reads();
+        }
         let outcome = self.agree(begins_at_gate).await;
         // Snapshots that were not checked must not be read. Where others cannot be had, the transaction is over.
         let is_undone = outcome.is_ok()
@@ -295,6 +303,11 @@ impl<'a> Opening<'a> {
     async fn agree(&mut self, begins_at_gate: bool) -> Result<(), Failure> {
         let (began, mut differed) = (Instant::now(), 0);
         self.worker.metrics.snapshot_checks.inc();
+        let (reads, snapshot) = (&self.transaction.view.reads, self.worker.topology.load());
+        if !begins_at_gate && reads.is_torn(&snapshot.cluster_id) {
+            self.worker.metrics.snapshot_failures.inc();
+            return Err(CommitError::SnapshotConflict.into());
+        }
         loop {
             // Nobody may wait for a connection behind the gate, because the commits that it stops hold theirs.
             self.on_each(false).await?;
@@ -317,14 +330,16 @@ impl<'a> Opening<'a> {
                     if self.differences().await?.is_empty() {
                         return Ok(());
                     }
-                    self.worker.habits.note_difference();
+                    // Replicas that lag differ by many commits, so their notes are read only once.
+                    self.expected
+                        .take_if(|_| reader.servers != Servers::Primaries);
                     differed += 1;
                 }
                 Step::Gate => {
                     if differed > 0 {
                         self.reopen(Duration::ZERO).await?;
                     }
-                    return match self.behind_gate().await {
+                    return match self.behind_gate(begins_at_gate).await {
                         Err(Failure::Answer(error)) => self.do_without_spares(error),
                         done => done,
                     };
@@ -332,6 +347,9 @@ impl<'a> Opening<'a> {
                 Step::Primaries => {
                     (self.own.common.prefers_primaries, differed) = (true, 0);
                     self.own.forget_places();
+                    if !begins_at_gate {
+                        self.expect_reads();
+                    }
                     self.reopen(Duration::ZERO).await?;
                 }
                 Step::Conflict => {
@@ -379,35 +397,6 @@ impl<'a> Opening<'a> {
                 settle::release(self.worker, &mut participant.state);
             }
         }
-    }
-
-    async fn behind_gate(&mut self) -> Result<(), Failure> {
-        let worker = self.worker;
-        let mut gate = Gate::new(
-            worker,
-            self.own,
-            Vec::from_iter(self.seats.iter().map(|it| it.target.clone())),
-        );
-        let opened = async {
-            gate.close(worker).await?;
-            let differences = self.differences().await?;
-            let lasting = if differences.is_empty() {
-                BTreeMap::new()
-            } else {
-                gate.lasting_differences(worker).await?
-            };
-            gate.open(worker).await?;
-            // Otherwise a stored program has opened a snapshot earlier.
-            let agrees = differences
-                .iter()
-                .all(|(pair, marks)| lasting.get(pair) == Some(marks));
-            agrees
-                .then_some(())
-                .ok_or(CommitError::SnapshotConflict.into())
-        };
-        let opened = opened.await;
-        gate.release(worker);
-        opened
     }
 
     /// Ends the snapshots that nothing has read, and after the pause begins their transactions again.
@@ -461,21 +450,6 @@ impl<'a> Opening<'a> {
             begun.inspect_err(|_| own.end_transaction(Broken::Replaced { replica_set }))?;
         }
         Ok(())
-    }
-
-    async fn differences(&mut self) -> Result<BTreeMap<Pair, u64>, Failure> {
-        let reading = self.on_each(true).await?;
-        let need = |name: &_| {
-            self.seats
-                .iter()
-                .find(|it| *it.target.replica_set == *name)
-                .map(|it| it.need)
-        };
-        let mut differences = reading
-            .sums
-            .differences(|it| need(it).is_some() && !reading.is_partial);
-        differences.retain(|(one, other), _| [one, other].map(need) != [Some(Need::InView); 2]);
-        Ok(differences)
     }
 
     /// Begins the transaction wherever it has not begun, and reads the sums if asked to. Spares that fail are given up.

@@ -24,6 +24,26 @@ pub struct Reading {
     pub is_partial: bool,
 }
 
+/// Runs a query of the marks in a session's transaction. `None` if the server has no such table.
+pub(super) async fn rows_in_snapshot(
+    worker: &Worker,
+    (state, target): (&mut State, &Target),
+    sql: &str,
+) -> Result<Option<Vec<Row>>, Failure> {
+    let mut request = internal::plain_request(sql.as_bytes(), state);
+    (request.is_read_only, request.keeps_insert_id) = (true, true);
+    (request.traits, request.visibility) = (Traits::NONE, Visibility::All);
+    request.target = Some(target.clone());
+    let answer = match internal::run(worker, state, &mut request).await {
+        Err(Failure::Answer(error)) if WITHOUT_INTERNAL_TABLE.contains(&error.code()) => {
+            return Ok(None);
+        }
+        answer => answer?,
+    };
+    let result = TextResult::parse(&answer, state.shared_capabilities());
+    Ok(Some(result.map_err(RouterError::from)?.rows))
+}
+
 impl Reading {
     /// Reads the sums that `state` sees at `target`, which opens its snapshot there.
     pub async fn add(
@@ -37,23 +57,13 @@ impl Reading {
             state.lease_target().unwrap_or_else(|| target.clone()),
         );
         let sql = commit_marks::sums(own, sets.iter().copied().filter(|it| *it != own));
-        let mut request = internal::plain_request(sql.as_bytes(), state);
-        (request.is_read_only, request.keeps_insert_id) = (true, true);
-        (request.traits, request.visibility) = (Traits::NONE, Visibility::All);
-        request.target = Some(target.clone());
-        let answer = match internal::run(worker, state, &mut request).await {
-            Err(Failure::Answer(error)) if WITHOUT_INTERNAL_TABLE.contains(&error.code()) => {
+        match rows_in_snapshot(worker, (state, &target), &sql).await? {
+            Some(rows) => all.borrow_mut().take(own, rows),
+            None => {
                 all.borrow_mut().is_partial = true;
-                let sql = open_snapshot();
-                return internal::run_at(worker, state, sql.as_bytes(), Some(target))
-                    .await
-                    .map(drop);
+                internal::run_at(worker, state, open_snapshot().as_bytes(), Some(target)).await?;
             }
-            answer => answer?,
-        };
-        let result =
-            TextResult::parse(&answer, state.shared_capabilities()).map_err(RouterError::from)?;
-        all.borrow_mut().take(own, result.rows);
+        }
         Ok(())
     }
 

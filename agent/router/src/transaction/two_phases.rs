@@ -6,8 +6,7 @@ use std::rc::Rc;
 use std::time::Instant;
 
 use vt_agent_core::atomic_commit::{Action, CLEANING_MS, FailureOutcome, Round, after_failure};
-use vt_proto::atomic_commit::{CommitId, GATE, SCHEMA, Xid};
-use vt_proto::commit_marks;
+use vt_proto::atomic_commit::{CommitId, Xid};
 use vt_proto::ids::ReplicaSetName;
 use vt_sql::Traits;
 use vt_wire::ServerStatus;
@@ -17,6 +16,7 @@ use vt_wire::scanner::Summary;
 
 use super::branches::{commit_alone, end, literal, run_step, step};
 use super::commit::can_commit;
+use super::notes::Marking;
 use super::together::finish;
 use super::{Transaction, first_name};
 use crate::backend::own_account::{OwnAccount, WITHOUT_INTERNAL_TABLE};
@@ -35,9 +35,7 @@ pub(super) struct Plan {
     pub id: CommitId,
     pub rounds: Vec<Round>,
     pub prepared_at: Vec<ReplicaSetName>,
-    pub writers: Vec<ReplicaSetName>,
-    /// It is not derived from the id, which is a secret.
-    pub mark: u64,
+    pub marking: Marking,
 }
 
 impl Transaction {
@@ -183,10 +181,7 @@ async fn act(
         replica_set: first_name(state),
     };
     match (action, state.xid().cloned()) {
-        (Action::LockGate, _) => {
-            let sql = format!("SELECT 1 FROM {SCHEMA}.{GATE} WHERE id = 1 LIMIT 1 FOR SHARE");
-            run_step(worker, state, &sql).await.map(drop)
-        }
+        (Action::LockGate, _) => run_step(worker, state, &plan.marking.lock).await.map(drop),
         (Action::WriteDecision, _) => {
             write_marked(
                 worker,
@@ -226,10 +221,8 @@ async fn write_marked(
 ) -> Result<(), RouterError> {
     let mut request = step(sql, state)?;
     let own = state.lease.as_ref().map(|it| &it.place.replica_set);
-    let marked = own.filter(|it| plan.writers.contains(it)).map(|own| {
-        let peers = plan.writers.iter().filter(|it| *it != own);
-        request.put_after(commit_marks::add(own, peers, plan.mark))
-    });
+    let mark = own.and_then(|it| plan.marking.statement_at(it));
+    let marked = mark.map(|it| request.put_after(it));
     let written = internal::run(worker, state, &mut request).await;
     written.map_err(internal::error_of)?;
     match marked.map(|mut it| it.try_recv().unwrap_or(Err(RouterError::Interrupted))) {

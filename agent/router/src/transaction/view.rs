@@ -3,6 +3,7 @@
 
 use std::rc::Rc;
 
+use vt_agent_core::notes::Touches;
 use vt_interpreter::Lookups;
 use vt_planner::sharding::Isolation;
 use vt_proto::atomic_commit::TransactionMode;
@@ -10,6 +11,7 @@ use vt_proto::key_history::keyspace_of;
 use vt_proto::routing::RoutingSnapshot;
 use vt_sql::Traits;
 
+use super::notes::Reads;
 use super::participants::Participant;
 use super::{Transaction, chosen_mode};
 use crate::backend::route::find_set;
@@ -29,11 +31,14 @@ pub(super) struct View {
     /// How many of `sets` the first read needed, and the others that later reads did.
     first: usize,
     later: Vec<Target>,
-    class: Option<Class>,
+    pub class: Option<Class>,
     /// Where a stored program has run before the first plain read. It may have opened a snapshot there.
     of_program: Option<Target>,
     /// The spares that are to be opened after the running statement.
     pub due: Vec<Target>,
+    pub reads: Reads,
+    /// Those of its first read and of the session. Empty unless it has opened several snapshots then.
+    pub keyspaces: Touches,
 }
 
 /// The snapshots that must be opened and checked before a read.
@@ -129,7 +134,14 @@ impl Transaction {
             return None;
         }
         let (view, mut needed) = (&mut self.view, Vec::new());
-        for target in requests.iter().filter_map(|it| target_of(worker, own, it)) {
+        if view.sets.is_empty() && view.of_program.is_none() {
+            view.reads.begin();
+        }
+        for request in requests {
+            let Some(target) = target_of(worker, own, request) else {
+                continue;
+            };
+            view.reads.add(&target, &request.reach);
             if !view.sets.is_empty()
                 && !has_set(&view.sets[..view.first.min(view.sets.len())], &target)
                 && !has_set(&view.later, &target)
@@ -140,10 +152,12 @@ impl Transaction {
                 needed.push(target);
             }
         }
-        if needed.is_empty() {
-            return None;
-        }
         let mut spare = Vec::new();
+        if needed.is_empty() {
+            let is_torn =
+                view.reads.has_excused() && view.reads.is_torn(&worker.topology.load().cluster_id);
+            return is_torn.then_some(Wanted { needed, spare });
+        }
         if view.sets.is_empty() {
             // A program may only write, so it opens no other snapshot unless there is one to agree with.
             let earlier = view.of_program.clone().filter(|it| !has_set(&needed, it));
@@ -155,15 +169,13 @@ impl Transaction {
             (view.class, view.first) = (own.work.class(), needed.len());
             spare = spare_sets(worker, own, (view.class, requests), &needed);
         }
-        // A locking read opens its snapshot only after it has waited for its locks, so no other may be opened before it.
+        // A locking read of one replica set opens its snapshot only after it has waited for its locks, so the others follow it.
         if view.sets.is_empty()
+            && needed.len() == 1
             && requests
                 .iter()
                 .any(|it| it.traits.intersects(Traits::LOCKING_READ))
         {
-            if needed.len() > 1 {
-                return None;
-            }
             let is_checked = is_strict(&worker.topology.load(), own, [&*needed[0].schema]);
             view.due = Vec::from_iter(spare.drain(..).filter(|_| is_checked));
         }
@@ -224,8 +236,13 @@ impl Transaction {
             settle::release(worker, &mut participant.state);
         }
         if let Some(class) = view.class.take() {
-            worker.habits.note(class, &view.later);
+            let was_checked = view.keyspaces.iter().next().is_some();
+            let has_left = || !view.reads.widened(1).all(|it| view.keyspaces.covers(it));
+            worker
+                .habits
+                .note(class, &view.later, was_checked.then(has_left));
         }
+        view.keyspaces.clear();
         view.sets.clear();
         view.later.clear();
         view.due.clear();

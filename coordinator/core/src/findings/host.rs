@@ -34,10 +34,16 @@ pub(super) fn look(tablet: &Tablet, host: &Host, about: &mut About<'_>) {
     let (alias, name) = (&tablet.alias, &tablet.mysql.host);
     let version = host.facts.as_ref().map(|it| it.version.as_str());
     if version != Some(env!("CARGO_PKG_VERSION")) {
+        let effect = match version.is_some_and(|it| it.starts_with("0.4.")) {
+            true => ", and until it is upgraded reads can see a part of a transaction",
+            false => "",
+        };
         about.add(
             Severity::Note,
             Id::VersionMixed,
-            format!("the agent of {alias} and the leading coordinator run different versions"),
+            format!(
+                "the agent of {alias} and the leading coordinator run different versions{effect}"
+            ),
             "Finish the upgrade: run the playbook again".to_owned(),
         );
     }

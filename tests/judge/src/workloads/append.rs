@@ -18,6 +18,8 @@ pub const VSCHEMA: &str = r#"{"sharded": true, "vindexes": {"bits": {"type": "re
 pub const OF_REPEATABLE_READ: [&str; 2] = ["G-single, with a write", "G2-item"];
 pub const OF_READ_COMMITTED: [&str; 1] = [READ_SKEW];
 const READ_SKEW: &str = "G-single, read-only";
+/// A read skew that takes two transactions and both replica sets. The manual admits it.
+pub const OUT_OF_ORDER: &str = "separate transactions out of order";
 /// The lists in use at one time, and the number of transactions after which the oldest is replaced.
 const WINDOW: usize = 8;
 const PER_LIST: u64 = 30;
@@ -58,8 +60,11 @@ impl Workload for Diary {
         let lists = (0..dice.between(2, 4)).map(|_| number / PER_LIST + dice.below(WINDOW) as u64);
         let lists = BTreeSet::from_iter(lists);
         let share_of_reads = *dice.pick(&[0, 50, 100]);
-        // Each replica set opens its snapshot when it is first read, so plain reads stay in one set unless they ask for more.
-        let only_set = (!dice.chance(3)).then(|| dice.below(2) as u64);
+        let begin = if dice.chance(3) {
+            "START TRANSACTION WITH CONSISTENT SNAPSHOT"
+        } else {
+            "BEGIN"
+        };
         let mut own = Transaction {
             began: Instant::now(),
             ended: None,
@@ -68,7 +73,6 @@ impl Workload for Diary {
             reads: Vec::new(),
         };
         let run = async {
-            let begin = only_set.map_or("START TRANSACTION WITH CONSISTENT SNAPSHOT", |_| "BEGIN");
             conn.query_drop(begin).await?;
             for list in lists {
                 if !dice.chance(share_of_reads) {
@@ -76,7 +80,7 @@ impl Workload for Diary {
                     let sql =
                         format!("UPDATE list SET v = CONCAT(v, ',{number}') WHERE id = {list}");
                     conn.query_drop(sql).await?;
-                } else if only_set.is_none_or(|it| it == set_of(list)) {
+                } else {
                     let sql = format!("SELECT v FROM list WHERE id = {list}");
                     let found: Option<String> = conn.query_first(sql).await?;
                     own.reads.push((list, parse(&found.unwrap_or_default())));
@@ -140,14 +144,18 @@ impl Graph {
         }
     }
 
-    /// Whether a cycle leaves `start` by an edge of the kind `first`, and returns by edges that `may_pass` accepts.
+    /// Whether a cycle leaves `start` by an edge of the kind `first`, and returns by edges that `may_pass` accepts. All are
+    /// of the replica set `within`, if there is one.
     fn has_cycle(
         &self,
         start: u64,
-        first: Dependency,
-        may_pass: impl Fn(Dependency, u64) -> bool,
+        (first, within): (Dependency, Option<u64>),
+        may_pass: impl Fn(Dependency) -> bool,
     ) -> bool {
-        let edges = |from: u64| self.0.get(&from).into_iter().flatten();
+        let edges = |from: u64| {
+            let all = self.0.get(&from).into_iter().flatten();
+            all.filter(move |it| within.is_none_or(|set| set == set_of(it.2)))
+        };
         let mut open = Vec::from_iter(edges(start).filter(|it| it.1 == first).map(|it| it.0));
         let mut seen = BTreeSet::new();
         while let Some(next) = open.pop() {
@@ -155,7 +163,7 @@ impl Graph {
                 return true;
             }
             if next.abs_diff(start) < REACH as u64 && seen.insert(next) {
-                open.extend(edges(next).filter(|it| may_pass(it.1, it.2)).map(|it| it.0));
+                open.extend(edges(next).filter(|it| may_pass(it.1)).map(|it| it.0));
             }
         }
         false
@@ -215,22 +223,42 @@ fn check(
     }
     found.committed = committed.len();
     for (number, own) in committed {
-        let on_write = |kind, _| kind == Dependency::OnWrite;
         found.add(
             "G0 or G1c",
-            usize::from(graph.has_cycle(number, Dependency::OnWrite, on_write)),
+            usize::from(graph.has_cycle(number, (Dependency::OnWrite, None), on_write)),
         );
-        // A reader of one replica set may see two transactions out of an order that only the other set knows.
-        let is_read = |list: u64| own.reads.iter().any(|it| set_of(it.0) == set_of(list));
-        let in_its_sets = |kind, list| on_write(kind, list) && is_read(list);
-        if own.appends.is_empty() && graph.has_cycle(number, Dependency::OnRead, in_its_sets) {
-            found.add(READ_SKEW, 1);
-        } else if !own.appends.is_empty() && graph.has_cycle(number, Dependency::OnRead, on_write) {
-            found.add(OF_REPEATABLE_READ[0], 1);
-        } else if graph.has_cycle(number, Dependency::OnRead, |_, _| true) {
-            found.add(OF_REPEATABLE_READ[1], 1);
+        if let Some(anomaly) = anomaly_of_reads(&graph, (number, own), lists) {
+            found.add(anomaly, 1);
         }
     }
+}
+
+fn on_write(kind: Dependency) -> bool {
+    kind == Dependency::OnWrite
+}
+
+fn anomaly_of_reads(
+    graph: &Graph,
+    (number, own): (u64, &Transaction),
+    lists: &BTreeMap<u64, Vec<u64>>,
+) -> Option<&'static str> {
+    let is_skewed = |within| graph.has_cycle(number, (Dependency::OnRead, within), on_write);
+    if !is_skewed(None) {
+        let has_cycle = graph.has_cycle(number, (Dependency::OnRead, None), |_| true);
+        return has_cycle.then_some(OF_REPEATABLE_READ[1]);
+    }
+    let mut missed = own
+        .reads
+        .iter()
+        .flat_map(|(list, seen)| lists[list].iter().skip(seen.len()));
+    let is_torn = missed.any(|writer| own.reads.iter().any(|it| it.1.contains(writer)));
+    Some(if !own.appends.is_empty() {
+        OF_REPEATABLE_READ[0]
+    } else if is_torn || is_skewed(Some(0)) || is_skewed(Some(1)) {
+        READ_SKEW
+    } else {
+        OUT_OF_ORDER
+    })
 }
 
 #[cfg(test)]

@@ -8,6 +8,7 @@ use super::{has_match, is_apart};
 use crate::sharding::catalog::PlainReads;
 use crate::sharding::context::Statement;
 use crate::sharding::context::guards::Shape;
+use crate::sharding::dml::column_values::reported_id;
 use crate::sharding::plan::Part;
 use crate::sharding::plan::probe::Probe;
 use crate::sharding::refusal::Refusal;
@@ -45,9 +46,8 @@ fn shape_of(statement: &Statement<'_>) -> Shape {
     let says =
         |word: &[u8]| (statement.sql.windows(word.len())).any(|it| it.eq_ignore_ascii_case(word));
     // LAST_INSERT_ID(value) must stay a single statement on one server, to leave its value there.
-    if tree.kind(tree.root()) != NodeKind::Query
-        || says(b"LAST_INSERT_ID") && has_volatile(tree, statement.sql)
-    {
+    let sets_id = |it| reported_id(statement, it).is_some();
+    if tree.kind(tree.root()) != NodeKind::Query || tree.descendants(tree.root()).any(sets_id) {
         return Shape::Unguarded;
     }
     if has(NodeKind::Into) || has(NodeKind::UserVariable) {
@@ -57,6 +57,8 @@ fn shape_of(statement: &Statement<'_>) -> Shape {
         ([block], [_])
             if !(aggregates_rows(statement, block)
                 || says(b"FOUND_ROWS")
+                // A score cannot be asked of all shards.
+                || has_match(statement)
                 || statement.catalog.is_inner_query()
                 || has_volatile(tree, statement.sql)) =>
         {
@@ -73,7 +75,7 @@ fn guard(
     search: &Search,
 ) -> Guard {
     let guards = &statement.questions.guards;
-    let is_plain = statement.source().lock(used.id).is_none() && !has_match(statement);
+    let is_plain = statement.source().lock(used.id).is_none();
     match guards.shape.get().filter(|_| is_plain) {
         None | Some(Shape::Unguarded) => Guard::None,
         Some(Shape::RowByRow)

@@ -10,6 +10,7 @@ use vt_wire::packet::{HEADER_LENGTH, put_packet};
 
 use crate::analysis::{Analysis, analyse};
 use crate::backend::{Failure, Savepoint, Target};
+use crate::catalog::Reach;
 use crate::error::RouterError;
 use crate::execute::{COM_STMT_PREPARE, Describer, ServerStatement, fetch_counts};
 use crate::net::socket::{give_back, lend_buffer};
@@ -74,7 +75,7 @@ impl Session {
         incoming: &Incoming,
         id: u32,
         whole: &[u8],
-    ) -> Result<Option<Target>, Unanswered> {
+    ) -> Result<Option<(Target, Reach)>, Unanswered> {
         let bound = bind(&self.state, incoming.payload(), id, whole)?;
         if let Some(target) = self.aim(id, whole, &bound) {
             return Ok(Some(target));
@@ -94,7 +95,7 @@ impl Session {
     }
 
     /// Points the prepared statement at the shard that a cached plan finds for these values.
-    fn aim(&mut self, id: u32, whole: &[u8], bound: &Bound) -> Option<Target> {
+    fn aim(&mut self, id: u32, whole: &[u8], bound: &Bound) -> Option<(Target, Reach)> {
         let statement = self.state.statements.get(&id)?;
         let is_plain = !bound.wants_cursor
             && statement.over_shards.is_some()

@@ -260,7 +260,7 @@ fn for_shard(
     let length = (wire.len() - HEADER_LENGTH) as u32;
     wire[..HEADER_LENGTH].copy_from_slice(&length.to_le_bytes());
     request.wire = wire;
-    aim_request(session, plan, shard, request);
+    aim_request(session, plan, (shard, &id), request);
     Some(())
 }
 
@@ -275,9 +275,12 @@ pub(super) fn plan_of(session: &Session, sql: &[u8]) -> Option<CachedPlan> {
 pub(super) fn aim_request(
     session: &Session,
     plan: &CachedPlan,
-    shard: usize,
+    (shard, id): (usize, &[u8]),
     request: &mut Request,
 ) {
+    if session.state.is_in_transaction() || !session.state.is_autocommit() {
+        request.reach = plan.reach(id);
+    }
     session.worker.metrics.own.plans_reused.add(1);
     request.target = Some(plan.target(shard));
     request.names = Some(Rc::clone(&plan.names));

@@ -67,7 +67,7 @@ pub(super) fn aim(
         KeyValue::Text(text) => (template.id_of_text(text)?, None),
     };
     let shard = catalog.shard_for(&kept.plan, &id, explicit)?;
-    aim_request(session, &kept.plan, shard, request);
+    aim_request(session, &kept.plan, (shard, &id), request);
     let is_of_session = |it: &&InShard| {
         it.content.settings == state.common.settings && it.collation == state.common.collation
     };
