@@ -21,7 +21,7 @@ from .stage import Stage
 
 ACCOUNTS, MEMBERS, READERS = 40, 6, 4
 # The pause of each of the five writers.
-PAUSE_SECONDS = 0.06
+PAUSE_SECONDS = 0.25
 WHOLE, TORN, FAILED, OUT_OF_ORDER = "whole", "torn", "failed", "out of order"
 TOTAL = "SELECT SUM(balance), MIN(@@GLOBAL.read_only + 0 * id) FROM accounts"
 
@@ -78,11 +78,11 @@ class Reads:
         return OUT_OF_ORDER if steps[self.second] > steps[self.first] else WHOLE
 
     def read(self, count: int, roles: tuple[str, ...], snapshot: str) -> None:
-        """Each session makes some hundred reads, or ends with its first error."""
+        """Each session makes some thousand reads, or ends with its first error."""
         while count > 0:
             with suppress(pymysql.MySQLError), self.cluster.application(self.bank.keyspace + random.choice(roles), random.choice(list(self.cluster.routers))) as session:
                 session.run(f"SET vitrail_snapshot = '{snapshot}'")
-                for way in random.choices(self.ways, k=min(count, 500)):
+                for way in random.choices(self.ways, k=min(count, 2_000)):
                     count -= 1
                     try:
                         outcome = way(session)
@@ -132,7 +132,7 @@ def play(stage: Stage, count: int) -> bool:
     with Tellers(reads.bank, 3, PAUSE_SECONDS) as tellers:
         tellers.start(reads.move_member)
         tellers.start(reads.step)
-        unchecked = reads.phase("without the check", 10_000, ("",), "off")
+        unchecked = reads.phase("without the check", 5_000, ("",), "off")
         phases = [
             reads.phase("on primaries", count // 3, ("",)),
             reads.phase("on replicas", count // 3, ("@replica", "@split")),

@@ -177,6 +177,8 @@ pub struct Request {
     pub may_write: bool,
     /// Whether it is, or is a part of, a client's read of a table without locks.
     pub reads_snapshot: bool,
+    /// Whether it calls a stored function that uses tables, although `traits` does not say so.
+    pub runs_program: bool,
     /// The rows that it may read or write.
     pub reach: Reach,
     pub traits: Traits,
@@ -245,6 +247,7 @@ impl Request {
             is_read_only: false,
             may_write: false,
             reads_snapshot: false,
+            runs_program: false,
             reach: Reach::ALL,
             traits: Traits::NONE,
             untracked: Untracked::Nothing,

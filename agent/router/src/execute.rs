@@ -116,6 +116,8 @@ pub struct Context {
     may_set_insert_id: bool,
     /// The statement's stored functions were checked, and leave no state on a connection.
     has_checked_functions: bool,
+    /// Set if they use tables, with whether they may change rows.
+    program_writes: Option<bool>,
     /// The attempts left after this one, for a statement that loses a race with another session.
     repeats: u8,
     /// Whether the plan is that of an upsert which assumes that its row is new.
@@ -158,7 +160,7 @@ impl Context {
         self.origins = None;
         self.limits = None;
         (self.keeps_insert_id, self.has_checked_functions) = (false, false);
-        self.may_set_insert_id = false;
+        (self.may_set_insert_id, self.program_writes) = (false, None);
         (self.scatter, self.rows_shipped) = (None, 0);
     }
 
@@ -166,6 +168,10 @@ impl Context {
     fn spare_connection(&self, request: &mut Request) {
         if self.has_checked_functions {
             request.traits = request.traits.without(Traits::STORED_FUNCTION);
+        }
+        if let Some(writes) = self.program_writes {
+            request.runs_program = true;
+            request.may_write |= writes;
         }
     }
 

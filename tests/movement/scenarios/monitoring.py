@@ -12,7 +12,7 @@ from typing import Any
 
 from ..cluster import SECOND, Cluster, kill
 from ..copies import back_up
-from ..expect import PATIENCE_SECONDS, Cases, equal, until
+from ..expect import Cases, equal, until
 from ..metrics import fetch, pages
 from ..session import HOST
 from ..shop import Shop

@@ -119,3 +119,29 @@ def the_reads_of_stored_programs_agree_with_the_others(stage: Stage) -> None:
         equal(reader.value(f"SELECT n FROM {names[1]}.t"), before + 1, "the value without a commit in between")
         reader.run("COMMIT")
     cases.finish()
+
+
+@scenario(356)
+def the_functions_of_a_sharded_keyspace_are_part_of_its_transactions(stage: Stage) -> None:
+    require_atomic_commits(stage.cluster)
+    bank, cases, admin = Bank(stage), Cases(), stage.admin()
+    reader, writer, far = stage.application(bank.keyspace), stage.application(bank.keyspace), f"WHERE id = {bank.ids[SECOND][0]}"
+    writer.run(
+        "CREATE TABLE t (id INT PRIMARY KEY, n INT)",
+        "INSERT INTO t VALUES (1, 0)",
+        "CREATE FUNCTION f() RETURNS INT READS SQL DATA RETURN (SELECT n FROM t)",
+        "CREATE FUNCTION counted() RETURNS INT DETERMINISTIC BEGIN UPDATE t SET n = n + 1; RETURN 0; END",
+    )
+    pay = f"UPDATE accounts SET balance = balance + 1 {far}"
+    for first in ("SELECT f()", "SELECT f() INTO @n", "SELECT (SELECT f())"):
+        with cases.case(first):
+            reader.run("BEGIN", first)
+            writer.run("BEGIN", "UPDATE t SET n = n + 1", pay, "COMMIT")
+            with fails("1213"):
+                reader.run(f"SELECT balance FROM accounts {far}")
+    with cases.case("a function that writes"):
+        marks = f"SELECT BIT_XOR(mark) FROM vitrail.commit_marks WHERE own = '{MAIN}'"
+        before = admin.value(marks)
+        writer.run("BEGIN", "SELECT counted()", pay, "COMMIT")
+        equal(admin.value(marks) != before, True, "whether the commit was atomic")
+    cases.finish()

@@ -125,6 +125,9 @@ impl RoutinePlanner<'_, '_> {
         };
         let has_variable = reach.uses.has_user_variable || Uses::of(sql).has_user_variable;
         self.check_replica_set(shard, has_variable, reach.uses.may_end_transaction)?;
+        if analysis.traits.contains(Traits::STORED_FUNCTION) {
+            self.executor.context.program_writes = Some(reach.uses.writes_rows());
+        }
         self.executor.context.may_set_insert_id =
             is_call && (!reach.uses.inserted.is_empty() || reach.uses.has_insert_id);
         Ok(Some(Part::new(shard.set, shard.schema.clone(), text)))

@@ -258,7 +258,8 @@ fn may_read_view(own: &State, request: &Request) -> bool {
     let runs_program = request
         .traits
         .intersects(Traits::PROCEDURE | Traits::STORED_FUNCTION);
-    (request.reads_snapshot || runs_program) && (own.is_in_transaction() || !own.is_autocommit())
+    (request.reads_snapshot || request.runs_program || runs_program)
+        && (own.is_in_transaction() || !own.is_autocommit())
 }
 
 /// The replica sets whose snapshots are opened with the first, because they could not be had later.
