@@ -65,7 +65,7 @@ impl Key {
     /// The value of its row's primary key, as SQL.
     #[must_use]
     pub fn digest(&self) -> String {
-        format!("UNHEX(SHA2({}, 256))", literal(&self.definition()))
+        format!("UNHEX(SHA2({}, 256))", literal(self.definition()))
     }
 
     /// The write that says that these keys exist now.
@@ -74,8 +74,8 @@ impl Key {
             format!(
                 "({}, {}, {}, {CLOCK})",
                 it.digest(),
-                literal(&it.home().to_lowercase()),
-                literal(&it.definition())
+                literal(it.home().to_lowercase()),
+                literal(it.definition())
             )
         };
         format!(

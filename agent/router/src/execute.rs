@@ -63,7 +63,7 @@ use self::moves::Watches;
 pub use self::plan::Planned;
 pub use self::record::{record, record_digest};
 use self::requests::unsharded_target;
-pub use self::requests::{COM_STMT_PREPARE, ServerStatement};
+pub use self::requests::{COM_STMT_PREPARE, ServerStatement, reach_of};
 pub use self::spelling::check_name_charset;
 pub use self::vexplain::Explainer;
 use super::Shared;

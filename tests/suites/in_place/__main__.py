@@ -17,7 +17,7 @@ def main(names: list[str]) -> None:
     with tempfile.TemporaryDirectory(prefix="vt-in-place-") as folder:
         cluster = Cluster(Path(folder), has_own_mount=False)
         try:
-            cluster.start()
+            cluster.start(1, 3)
             for name in names:
                 APPLICATIONS[name](cluster)
                 print(f"{name}: passed", flush=True)

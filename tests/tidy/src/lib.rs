@@ -72,7 +72,7 @@ const PURE: &[(&str, &[&str])] = &[
         ],
     ),
     ("agent/interpreter", &["vt-planner", "vt-sql"]),
-    ("agent/core", &["vt-proto", "thiserror"]),
+    ("agent/core", &["vt-proto", "thiserror", "twox-hash"]),
     (
         "agent/planner",
         &["vt-sql", "vt-vschema", "serde", "serde_json", "thiserror"],

@@ -64,9 +64,10 @@ impl Barred {
             };
             let called = all.iter().filter(|it| is_called(it));
             let verbs = BTreeSet::from_iter(called.chain([next]).flat_map(verbs));
-            let written = match verbs.contains("LOAD") {
-                true => &reach.uses.tables,
-                false => &reach.uses.written,
+            let written = if verbs.contains("LOAD") {
+                &reach.uses.tables
+            } else {
+                &reach.uses.written
             };
             for (index, other) in all.iter().enumerate() {
                 let is_written = |table| written.iter().any(|it| it.eq_ignore_case(table));

@@ -46,9 +46,10 @@ impl CachedKeyspace {
                     .any(|key| [true, false].map(|it| key.action(it)) != [OnChange::Restrict; 2])
             })
         };
-        match writes && may_cascade() {
-            true => (keyspace, false),
-            false => (keyspace.in_table(table), true),
+        if writes && may_cascade() {
+            (keyspace, false)
+        } else {
+            (keyspace.in_table(table), true)
         }
     }
 }

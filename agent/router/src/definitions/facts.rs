@@ -77,9 +77,10 @@ impl<'a> Inspector<'a> {
 
     /// The first shard, unless it does not serve.
     pub(super) fn shard_with_events(&self) -> &Shard {
-        match self.serves(&self.first) {
-            true => &self.first,
-            false => self.any_shard(),
+        if self.serves(&self.first) {
+            &self.first
+        } else {
+            self.any_shard()
         }
     }
 

@@ -57,18 +57,11 @@ impl Executor<'_> {
         let mut request = internal::request(&statement.sql, self.state)?;
         request.target.clone_from(&statement.target);
         request.reads_snapshot &= self.context.reads_snapshot;
-        request.reach = self.reach_of(&statement.sql, request.writes());
+        request.reach = reach_of(self, &statement.sql, request.writes());
         request.names.clone_from(&self.context.names);
         request.origins.clone_from(&self.context.origins);
         self.context.spare_connection(&mut request);
         Ok(request)
-    }
-
-    pub fn reach_of(&self, planned: &[u8], writes: bool) -> Reach {
-        match self.context.has_checked_functions {
-            true => Reach::ALL,
-            false => self.worker.catalog.reach_of(planned, writes, self.state),
-        }
     }
 
     /// Builds a request. With `is_binary` the statement is prepared and executed, and the caller must close it.
@@ -183,6 +176,18 @@ impl Executor<'_> {
             target: self.state.lease_target(),
             sql: sql.into(),
         }
+    }
+}
+
+/// The rows that SQL from the planner may read or write.
+pub fn reach_of(executor: &Executor<'_>, planned: &[u8], writes: bool) -> Reach {
+    if executor.context.has_checked_functions {
+        Reach::ALL
+    } else {
+        executor
+            .worker
+            .catalog
+            .reach_of(planned, writes, executor.state)
     }
 }
 

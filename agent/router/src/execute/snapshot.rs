@@ -7,6 +7,7 @@ use vt_wire::packet::put_packet;
 
 use super::merge::RowSender;
 use super::moves::Watcher;
+use super::requests::reach_of;
 use super::zerofill::Widths;
 use super::{Context, Describer, Executor, Reply};
 use crate::analysis::Analysis;
@@ -60,7 +61,7 @@ pub(super) fn stand_ins(
     let stand_in = |part: &Part| {
         let sql = b"SELECT 0 FROM DUAL WHERE FALSE".to_vec();
         let mut request = executor.request_for(&executor.statement_at(Some(part), sql)?)?;
-        (request.reads_snapshot, request.reach) = (true, executor.reach_of(&part.sql(&[]), false));
+        (request.reads_snapshot, request.reach) = (true, reach_of(executor, &part.sql(&[]), false));
         Ok(request)
     };
     then.iter().filter(is_new).map(stand_in).collect()

@@ -95,9 +95,10 @@ async fn refresh(
     if !must_know && !inspector.can_answer() {
         return Ok(false);
     }
-    let _turn = match is_first {
-        true => timeout(PATIENCE, known.turn.lock()).await.ok(),
-        false => None,
+    let _turn = if is_first {
+        timeout(PATIENCE, known.turn.lock()).await.ok()
+    } else {
+        None
     };
     if known.is_fresh(revision, Instant::now()) {
         return Ok(false);
@@ -122,8 +123,9 @@ async fn read(inspector: &Inspector<'_>, must_know: bool) -> Result<Option<Barre
     let Ok(has_suspects) = timeout(patience, has_suspects(inspector)).await else {
         return Ok(None);
     };
-    Ok(Some(match has_suspects? {
-        true => find_barred(inspector).await?.0,
-        false => Barred::default(),
+    Ok(Some(if has_suspects? {
+        find_barred(inspector).await?.0
+    } else {
+        Barred::default()
     }))
 }

@@ -196,10 +196,8 @@ impl Session {
         {
             let whole = over_shards.unwrap_or_else(|| Rc::from(&join_payload(&text)[1..]));
             let aimed = Box::pin(self.execute_over_shards(incoming, id, &whole)).await?;
-            let Some((target, reach)) = aimed else {
-                return Ok(());
-            };
-            (request.target, request.reach) = (Some(target), reach);
+            let Some(aimed) = aimed else { return Ok(()) };
+            (request.target, request.reach) = (Some(aimed.0), aimed.1);
             request.names.clone_from(&self.context.names);
         } else {
             request.target = self.state.sharded_lease_target();

@@ -357,10 +357,9 @@ impl Session {
         let is_ddl = matches!(analysis.first.kind, Kind::Ddl);
         let was_myisam = is_ddl && sql.starts_with(WAS_MYISAM.as_bytes());
         self.forget_columns(&analysis);
-        let catalog = self.catalog_for(&analysis);
-        let (mut target, names) = (None, catalog.as_ref().and_then(|it| it.names()));
-        let mut reach = Reach::ALL;
-        if let Some(catalog) = catalog {
+        let (mut target, mut reach, mut names) = (None, Reach::ALL, None);
+        if let Some(catalog) = self.catalog_for(&analysis) {
+            names = catalog.names();
             let text;
             (target, reach, text) = match self.cached_text(&catalog, sql) {
                 Some(((target, reach), text)) => (Some(target), reach, text),
@@ -400,10 +399,10 @@ impl Session {
         let mut request = Request::new(std::mem::take(&mut incoming.wire), Answer::Results);
         request.describe(&analysis);
         request.ends_transaction = self.state.end_here(request.ends_transaction);
-        (request.only_ends, request.uploads) = (request.only_ends && is_alone, uploads);
+        request.only_ends &= is_alone;
+        (request.uploads, request.reach) = (uploads, reach);
         (request.digest, request.target, request.names) = (Some(digest), target, names);
         (request.origins, request.outdates) = (self.context.origins.take(), outdates);
-        request.reach = reach;
         trace_query(&self.worker, &self.state, &mut request, length);
         match is_alone {
             true if was_myisam => Box::pin(self.run_as_innodb(request, sequence, kind)).await,

@@ -7,6 +7,7 @@ use crate::analysis::Analysis;
 use crate::backend::Target;
 use crate::catalog::Reach;
 use crate::catalog::StatementCatalog;
+use crate::execute::reach_of;
 use crate::execute::{Attempts, Reply, ServerStatement, record_digest};
 use crate::local::LocalReply;
 use crate::net::socket::{give_back, lend_buffer};
@@ -68,7 +69,7 @@ impl Session {
         });
         match known {
             Some((_, reach)) if text == planned => reach,
-            _ => self.executor().reach_of(planned, analysis.may_write),
+            _ => reach_of(&self.executor(), planned, analysis.may_write),
         }
     }
 

@@ -30,13 +30,14 @@ pub struct Host {
     pub between_unix_ms: (u64, u64),
 }
 
-pub(super) fn look(tablet: &Tablet, host: &Host, about: &mut About<'_>) {
-    let (alias, name) = (&tablet.alias, &tablet.mysql.host);
+fn look_at_version(tablet: &Tablet, host: &Host, about: &mut About<'_>) {
+    let alias = &tablet.alias;
     let version = host.facts.as_ref().map(|it| it.version.as_str());
     if version != Some(env!("CARGO_PKG_VERSION")) {
-        let effect = match version.is_some_and(|it| it.starts_with("0.4.")) {
-            true => ", and until it is upgraded reads can see a part of a transaction",
-            false => "",
+        let effect = if version.is_some_and(|it| it.starts_with("0.4.")) {
+            ", and until it is upgraded reads can see a part of a transaction"
+        } else {
+            ""
         };
         about.add(
             Severity::Note,
@@ -47,6 +48,11 @@ pub(super) fn look(tablet: &Tablet, host: &Host, about: &mut About<'_>) {
             "Finish the upgrade: run the playbook again".to_owned(),
         );
     }
+}
+
+pub(super) fn look(tablet: &Tablet, host: &Host, about: &mut About<'_>) {
+    let (alias, name) = (&tablet.alias, &tablet.mysql.host);
+    look_at_version(tablet, host, about);
     let Some(facts) = &host.facts else {
         return;
     };

@@ -8,7 +8,6 @@ use super::{has_match, is_apart};
 use crate::sharding::catalog::PlainReads;
 use crate::sharding::context::Statement;
 use crate::sharding::context::guards::Shape;
-use crate::sharding::dml::column_values::reported_id;
 use crate::sharding::plan::Part;
 use crate::sharding::plan::probe::Probe;
 use crate::sharding::refusal::Refusal;
@@ -46,7 +45,14 @@ fn shape_of(statement: &Statement<'_>) -> Shape {
     let says =
         |word: &[u8]| (statement.sql.windows(word.len())).any(|it| it.eq_ignore_ascii_case(word));
     // LAST_INSERT_ID(value) must stay a single statement on one server, to leave its value there.
-    let sets_id = |it| reported_id(statement, it).is_some();
+    let sets_id = |node| {
+        let mut parts = tree.children(node).map(|it| statement.text(it));
+        matches!(tree.kind(node), NodeKind::Call { .. })
+            && parts
+                .next()
+                .is_some_and(|it| it.eq_ignore_ascii_case(b"LAST_INSERT_ID"))
+            && parts.next().is_some()
+    };
     if tree.kind(tree.root()) != NodeKind::Query || tree.descendants(tree.root()).any(sets_id) {
         return Shape::Unguarded;
     }

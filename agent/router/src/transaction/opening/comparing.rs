@@ -34,9 +34,10 @@ impl Opening<'_> {
             let session = Touch::of_keyspace(own.database_name());
             view.keyspaces = view.reads.widened(1).chain([session]).collect();
         }
-        let is_allowed = match is_statement {
-            true => transaction.may_excuse,
-            false => !is_first || self.worker.habits.keeps_to_keyspaces(view.class),
+        let is_allowed = if is_statement {
+            transaction.may_excuse
+        } else {
+            !is_first || self.worker.habits.keeps_to_keyspaces(view.class)
         };
         self.expected = is_allowed.then(|| match (is_first, is_statement) {
             (true, _) => view.keyspaces.clone(),
