@@ -125,12 +125,18 @@ impl RoutinePlanner<'_, '_> {
         };
         let has_variable = reach.uses.has_user_variable || Uses::of(sql).has_user_variable;
         self.check_replica_set(shard, has_variable, reach.uses.may_end_transaction)?;
-        if analysis.traits.contains(Traits::STORED_FUNCTION) {
-            self.executor.context.program_writes = Some(reach.uses.writes_rows());
-        }
-        self.executor.context.may_set_insert_id =
-            is_call && (!reach.uses.inserted.is_empty() || reach.uses.has_insert_id);
+        self.note_effects(analysis, &reach.uses);
         Ok(Some(Part::new(shard.set, shard.schema.clone(), text)))
+    }
+
+    /// Tells the statement's requests what its routines may do.
+    fn note_effects(&mut self, analysis: &Analysis, uses: &Uses) {
+        let context = &mut *self.executor.context;
+        if analysis.traits.contains(Traits::STORED_FUNCTION) {
+            context.program_writes = Some(uses.writes_rows());
+        }
+        context.may_set_insert_id =
+            analysis.first.kind == Kind::Call && (!uses.inserted.is_empty() || uses.has_insert_id);
     }
 
     /// Asks the session's connection for LAST_INSERT_ID(), so that other replica sets can be given the value.

@@ -371,11 +371,7 @@ impl Session {
                     };
                     // Boxed, or every session would carry the memory for this future.
                     match Box::pin(self.run_sharded(catalog, sql, &analysis, form)).await? {
-                        Some(it) => (
-                            it.target,
-                            self.reach_of_planned((sql, &analysis), &it.sql),
-                            it.sql,
-                        ),
+                        Some(it) => self.with_reach(it, (sql, &analysis)),
                         None if was_myisam => {
                             Box::pin(engine::warn_of_engine(&mut self.executor())).await;
                             return Ok(());

@@ -53,12 +53,12 @@ impl Session {
         Some((target, text))
     }
 
-    /// What a statement reaches that was just planned for one server. If that has left a cached plan, it knows more.
-    pub(super) fn reach_of_planned(
+    /// Adds what a statement reaches that was just planned for one server. If that has left a cached plan, it knows more.
+    pub(super) fn with_reach(
         &mut self,
+        planned: ServerStatement,
         (sql, analysis): (&[u8], &Analysis),
-        planned: &[u8],
-    ) -> Reach {
+    ) -> (Option<Target>, Reach, Vec<u8>) {
         let is_open = self.state.is_in_transaction() || !self.state.is_autocommit();
         let catalog = is_open.then(|| self.catalog_for(analysis)).flatten();
         let mut text = Vec::new();
@@ -67,10 +67,11 @@ impl Session {
                 .catalog
                 .known_text(&it, sql, &self.state, &mut text)
         });
-        match known {
-            Some((_, reach)) if text == planned => reach,
-            _ => reach_of(&self.executor(), planned, analysis.may_write),
-        }
+        let reach = match known {
+            Some((_, reach)) if text == planned.sql => reach,
+            _ => reach_of(&self.executor(), &planned.sql, analysis.may_write),
+        };
+        (planned.target, reach, planned.sql)
     }
 
     /// Runs a sharded statement and replies to the client. If one server suffices, returns the SQL for it instead.

@@ -103,6 +103,33 @@ fn target_of(worker: &Worker, own: &State, request: &Request) -> Option<Target> 
     })
 }
 
+impl View {
+    /// Returns the replica sets of these requests that are not part of the view yet.
+    #[inline]
+    fn note_reads(&mut self, worker: &Worker, own: &State, requests: &[Request]) -> Vec<Target> {
+        if self.sets.is_empty() && self.of_program.is_none() {
+            self.reads.begin();
+        }
+        let mut needed = Vec::new();
+        for request in requests {
+            let Some(target) = target_of(worker, own, request) else {
+                continue;
+            };
+            self.reads.add(&target, &request.reach);
+            if !self.sets.is_empty()
+                && !has_set(&self.sets[..self.first.min(self.sets.len())], &target)
+                && !has_set(&self.later, &target)
+            {
+                self.later.push(target.clone());
+            }
+            if !has_set(&self.sets, &target) && !has_set(&needed, &target) {
+                needed.push(target);
+            }
+        }
+        needed
+    }
+}
+
 impl Transaction {
     /// Whether a request can run without a check of snapshots. If so, its replica set is part of the view from now on.
     #[inline]
@@ -133,25 +160,8 @@ impl Transaction {
         {
             return None;
         }
-        let (view, mut needed) = (&mut self.view, Vec::new());
-        if view.sets.is_empty() && view.of_program.is_none() {
-            view.reads.begin();
-        }
-        for request in requests {
-            let Some(target) = target_of(worker, own, request) else {
-                continue;
-            };
-            view.reads.add(&target, &request.reach);
-            if !view.sets.is_empty()
-                && !has_set(&view.sets[..view.first.min(view.sets.len())], &target)
-                && !has_set(&view.later, &target)
-            {
-                view.later.push(target.clone());
-            }
-            if !has_set(&view.sets, &target) && !has_set(&needed, &target) {
-                needed.push(target);
-            }
-        }
+        let view = &mut self.view;
+        let mut needed = view.note_reads(worker, own, requests);
         let mut spare = Vec::new();
         if needed.is_empty() {
             let is_torn =

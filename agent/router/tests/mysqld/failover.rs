@@ -279,12 +279,13 @@ async fn connections_to_the_next_primary_are_opened_before_a_switchover() {
         writer.query_drop(insert).await.unwrap();
         count(&mut reader).await;
     }
-    wait_for_metric(&router, "{state=\"idle\"} 4\n").await;
+    // On each server one for either client, and the one with which the router has looked for unsafe programs.
+    wait_for_metric(&router, "{state=\"idle\"} 6\n").await;
     let mut admin = new.admin().await;
     let sessions =
         "SELECT id FROM information_schema.processlist WHERE user = 'router' ORDER BY id";
     let ahead: Vec<u64> = admin.query(sessions).await.unwrap();
-    assert_eq!(ahead.len(), 2, "{ahead:?}");
+    assert_eq!(ahead.len(), 3, "{ahead:?}");
     router
         .topology
         .publish(snapshot(3, 2, Serving, Some(new.endpoint()), &[]));
