@@ -57,6 +57,12 @@ pub(crate) mod testing;
 #[cfg(test)]
 mod tests;
 
+/// Selects the definers of views, routines, triggers and events, each as `user@host`.
+pub(crate) const DEFINERS: &str = "SELECT CAST(definer AS BINARY) FROM information_schema.views \
+    UNION SELECT CAST(definer AS BINARY) FROM information_schema.routines \
+    UNION SELECT CAST(definer AS BINARY) FROM information_schema.triggers \
+    UNION SELECT CAST(definer AS BINARY) FROM information_schema.events";
+
 /// The internal accounts of every mysqld.
 pub const ADMIN_USER: &str = "vt_admin";
 /// The account that CLONE uses on the donor. For replication, each tablet has its own account.

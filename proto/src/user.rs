@@ -369,6 +369,14 @@ impl User {
 /// The account with which routers read the binary log for their clients.
 pub const STREAM_USER: &str = "vt_stream";
 
+/// Gives the session's account the right to name any definer. No account could grant it that.
+pub const ALLOW_ANY_DEFINER: [&str; 2] = [
+    "REPLACE INTO mysql.global_grants SELECT SUBSTRING_INDEX(CURRENT_USER(), '@', 1), SUBSTRING_INDEX(CURRENT_USER(), '@', -1), name, 'N' \
+     FROM (SELECT 'SET_USER_ID', 0 UNION SELECT 'SET_ANY_DEFINER', 1 UNION SELECT 'ALLOW_NONEXISTENT_DEFINER', 1) AS rights (name, is_new) \
+     WHERE is_new = 0 /*!80200 + 1 */",
+    "FLUSH PRIVILEGES",
+];
+
 /// The password of [`STREAM_USER`], from the secret that routers share with the agents.
 #[must_use]
 pub fn stream_password(secret: &str) -> String {

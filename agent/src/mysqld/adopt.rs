@@ -6,25 +6,23 @@ use std::{fs, io, path::PathBuf};
 use vt_proto::follow::Follow;
 
 use super::{
-    Layout, OWNER_FILE, accounts,
+    DEFINERS, Layout, OWNER_FILE, accounts,
     init::{Init, InitError},
     my_cnf::Settings,
     staged::Staged,
 };
 use crate::guard::{sync_parent, write_durably};
 
-/// Selects the definers of views, routines, triggers and events, and the roles that they may have.
-const NEEDED: &str = "SELECT CAST(definer AS BINARY) FROM information_schema.views \
-    UNION SELECT CAST(definer AS BINARY) FROM information_schema.routines \
-    UNION SELECT CAST(definer AS BINARY) FROM information_schema.triggers \
-    UNION SELECT CAST(definer AS BINARY) FROM information_schema.events \
-    UNION SELECT CAST(CONCAT(from_user, '@', from_host) AS BINARY) FROM mysql.role_edges";
+/// Selects the roles that definers may have.
+const ROLES: &str =
+    "SELECT CAST(CONCAT(from_user, '@', from_host) AS BINARY) FROM mysql.role_edges";
 const FOREIGN: &str = "user NOT LIKE 'mysql.%' AND (user, host) <> ('root', 'localhost')";
 /// The hash that MySQL gives its own system accounts. No password matches it.
 const NO_PASSWORD: &str = "$A$005$THISISACOMBINATIONOFINVALIDSALTANDPASSWORDTHATMUSTNEVERBRBEUSED";
 
 /// The statements for the first start on the cloned data. The last one shuts the server down.
 fn cleaning(follow: &Follow) -> String {
+    let followed = Vec::from_iter(follow.databases.iter().map(|it| format!("'{it}'"))).join(", ");
     [
         // Remove cloned components, e.g. a password policy that rejects our passwords. my.cnf loads our plugins.
         "DELETE FROM mysql.component".to_owned(),
@@ -33,7 +31,7 @@ fn cleaning(follow: &Follow) -> String {
         "SET SESSION group_concat_max_len = 16777216".to_owned(),
         format!(
             "SET @accounts = (SELECT COALESCE(CONCAT('DROP USER ', GROUP_CONCAT(QUOTE(user), '@', QUOTE(host))), 'DO 0') \
-             FROM mysql.user WHERE {FOREIGN} AND CAST(CONCAT(user, '@', host) AS BINARY) NOT IN ({NEEDED}))"
+             FROM mysql.user WHERE {FOREIGN} AND CAST(CONCAT(user, '@', host) AS BINARY) NOT IN ({DEFINERS} UNION {ROLES}))"
         ),
         "PREPARE accounts FROM @accounts".to_owned(),
         "EXECUTE accounts".to_owned(),
@@ -41,6 +39,14 @@ fn cleaning(follow: &Follow) -> String {
             "UPDATE mysql.user SET account_locked = 'Y', plugin = 'caching_sha2_password', authentication_string = '{NO_PASSWORD}', \
              user_attributes = JSON_REMOVE(user_attributes, '$.additional_password') WHERE {FOREIGN}"
         ),
+        // Tablets have `partial_revokes`, under which a granted name has no wildcards. Of several patterns the narrowest counts.
+        format!(
+            "CREATE TEMPORARY TABLE mysql.expanded ENGINE = InnoDB SELECT d.*, s.schema_name AS name FROM mysql.db AS d \
+             JOIN information_schema.schemata AS s ON s.schema_name LIKE d.db WHERE s.schema_name IN ({followed}) ORDER BY LENGTH(d.db) DESC"
+        ),
+        "UPDATE mysql.expanded SET db = name".to_owned(),
+        "ALTER TABLE mysql.expanded DROP name".to_owned(),
+        "INSERT IGNORE INTO mysql.db TABLE mysql.expanded".to_owned(),
         format!("SET GLOBAL gtid_purged = '+{}'", follow.base),
         "SHUTDOWN".to_owned(),
     ]

@@ -132,6 +132,7 @@ impl Settings {
             // these.
             let _ = writeln!(text, "loose_{key}={value}");
         }
+        text.push_str(INSTRUMENTS);
         // At its start, mysqld would purge files that are not archived yet. The agent sets the real value afterwards.
         text.push_str("binlog_expire_logs_seconds=0\n");
         for (key, value) in owned {
@@ -193,13 +194,20 @@ impl Settings {
             "open_files_limit",
             hard_limit.min(OPEN_FILES_MAX).to_string(),
         ));
-        let pool = self.innodb_buffer_pool_size.as_deref().unwrap_or("128M");
-        defaults.push(("innodb_buffer_pool_size", pool.to_owned()));
+        // mysqld chooses the two sizes itself only if nobody sets them.
+        let is_dedicated = purpose == Purpose::Run
+            && safe_settings::is_on(
+                &include_text(self.include.as_deref()),
+                "innodb_dedicated_server",
+            );
+        let pool = self.innodb_buffer_pool_size.as_deref();
+        let pool = pool.or((!is_dedicated).then_some("128M"));
+        defaults.extend(pool.map(|it| ("innodb_buffer_pool_size", it.to_owned())));
         if self.version.has_native_foreign_keys_setting() {
             // The `loose_` prefix lets mysqld start even without this setting, which Oracle plans to remove.
             defaults.push(("loose_innodb_native_foreign_keys", "ON".to_owned()));
         }
-        if self.version.has_redo_log_capacity() {
+        if self.version.has_redo_log_capacity() && !is_dedicated {
             // Initialise with a small redo log, which is quicker to write and copy. The next start enlarges it.
             let capacity = match purpose {
                 Purpose::Initialise => "8M",
@@ -348,6 +356,16 @@ const FIXED: &[(&str, &str)] = &[
     ("log_bin_trust_function_creators", "ON"),
     ("performance_schema", "ON"),
 ];
+
+/// The agent finds lock holders and open transactions by these. mysqld prefers a longer pattern to the include file's `%`.
+const INSTRUMENTS: &str = "performance_schema_instrument=wait/lock/metadata/sql/mdl=ON
+performance_schema_instrument=transaction=ON
+performance_schema_instrument=statement/%=ON
+performance_schema_consumer_global_instrumentation=ON
+performance_schema_consumer_thread_instrumentation=ON
+performance_schema_consumer_events_statements_current=ON
+performance_schema_consumer_events_transactions_current=ON
+";
 
 const PLUGINS: &[(&str, &str)] = &[
     ("plugin_load_add", "semisync_source.so"),

@@ -43,6 +43,9 @@ const SAFE: &[(&str, &[&str])] = &[
     ("completion_type", &["NO_CHAIN", "0"]),
     ("innodb_rollback_on_timeout", &["OFF"]),
     ("xa_detach_on_prepare", &["ON"]),
+    // An account's password is derived from its rights, so earlier rights bring an earlier password back.
+    ("password_history", &["0"]),
+    ("password_reuse_interval", &["0"]),
 ];
 
 /// With OFF, MySQL 9.6 and newer store orphaned rows, and a REPLACE has a different effect on the replicas.
@@ -78,6 +81,11 @@ fn entries(text: &str) -> impl Iterator<Item = (String, &str)> {
         }
         (key.replace("slave", "replica"), value)
     })
+}
+
+pub fn is_on(include: &str, name: &str) -> bool {
+    let last = entries(include).filter(|it| it.0 == name).last();
+    last.is_some_and(|it| ["on", "1", "true"].contains(&&*it.1.to_ascii_lowercase()))
 }
 
 /// The setting with its safe value, if this value is not safe.

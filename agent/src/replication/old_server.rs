@@ -19,6 +19,8 @@ use vt_proto::{
     follow::{CHANNEL_QUERIES, Follow, POSITION_QUERIES, Position},
     gtid::GtidSet,
 };
+use vt_sql::LexOptions;
+use vt_sql::ddl::{DdlStatement, ObjectKind};
 
 use super::{
     control::{HEARTBEAT_PERIOD_S, RETRY_COUNT},
@@ -36,6 +38,9 @@ pub(super) const CHANNEL: &str = "old_server";
 /// A long statement timeout: STOP REPLICA waits for the current transaction, and repositioning deletes the relay logs.
 const STATEMENT_LIMIT: Duration = Duration::from_secs(600);
 const GAPS_PAUSE: Duration = Duration::from_millis(100);
+/// After a statement was passed over, the next is awaited for this long, and they all for this long.
+const RUN_GAP: Duration = Duration::from_millis(300);
+const RUN_TIME_MAX: Duration = Duration::from_secs(3);
 const ASK_LIMIT: Duration = Duration::from_secs(5);
 const ASK_PAUSE: Duration = Duration::from_millis(500);
 /// How long the outside server's last status is trusted. An older status does not prove that it is still read-only.
@@ -98,9 +103,70 @@ pub async fn follow(
         quoted(&follow.user),
         quoted(&follow.password.0)
     );
-    Ok(conn
-        .execute_secret("START REPLICA", &start, STATEMENT_LIMIT)
-        .await?)
+    let skipped = pass_foreign_program(conn, follow).await?;
+    conn.execute_secret("START REPLICA", &start, STATEMENT_LIMIT)
+        .await?;
+    // Such statements come in runs, and the next start would only be in some seconds.
+    let (began, mut last) = (Instant::now(), skipped.then(Instant::now));
+    while last.is_some_and(|it| it.elapsed() < RUN_GAP) && began.elapsed() < RUN_TIME_MAX {
+        sleep(GAPS_PAUSE / 5).await;
+        if pass_foreign_program(conn, follow).await? {
+            run(conn, "START REPLICA SQL_THREAD").await?;
+            last = Some(Instant::now());
+        }
+    }
+    Ok(())
+}
+
+/// Whether the applier's error message is of DDL for a routine or event in a database that is not followed.
+fn is_of_foreign_program(message: &str, follow: &Follow) -> bool {
+    let Some((default, sql)) = message
+        .split_once("Default database: '")
+        .and_then(|it| it.1.split_once("'. Query: '"))
+    else {
+        return false;
+    };
+    let ddl = DdlStatement::parse(
+        sql.strip_suffix('\'').unwrap_or(sql).as_bytes(),
+        &LexOptions::default(),
+    );
+    let is_program = matches!(
+        ddl.object,
+        ObjectKind::Procedure | ObjectKind::Function | ObjectKind::Event
+    );
+    is_program
+        && ddl.names.first().is_some_and(|name| {
+            let home = name.texts().0.unwrap_or_else(|| default.to_owned());
+            let mut followed = follow.databases.iter();
+            !followed.any(|it| it.as_str().eq_ignore_ascii_case(&home))
+        })
+}
+
+/// MySQL's filters do not cover routines and events. If the applier has stopped at one, it is made to pass over it.
+async fn pass_foreign_program(conn: &mut AdminConn, follow: &Follow) -> Result<bool, StatusError> {
+    let stopped = format!(
+        "SELECT applying_transaction, last_error_message FROM performance_schema.replication_applier_status_by_worker \
+         JOIN performance_schema.replication_applier_status AS applier USING (channel_name) \
+         WHERE channel_name = '{CHANNEL}' AND applier.service_state = 'OFF' AND last_error_number <> 0"
+    );
+    let mut failed: Vec<(String, String)> = conn.rows(&stopped).await?;
+    failed.retain(|it| is_of_foreign_program(&it.1, follow));
+    for (gtid, _) in &failed {
+        tracing::info!(
+            gtid,
+            "passing over DDL for a stored program of a database that is not followed"
+        );
+        if matches!(follow.dump, Some(Position::File { .. })) {
+            conn.execute("SET GLOBAL sql_replica_skip_counter = 1")
+                .await?;
+            break;
+        }
+        let next = format!("SET gtid_next = '{}'", quoted(gtid));
+        for statement in [&next, "BEGIN", "COMMIT", "SET gtid_next = 'AUTOMATIC'"] {
+            conn.execute(statement).await?;
+        }
+    }
+    Ok(!failed.is_empty())
 }
 
 async fn run(conn: &mut AdminConn, statement: &str) -> Result<(), StatusError> {

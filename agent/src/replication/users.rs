@@ -9,7 +9,7 @@ use std::{
 };
 
 use tokio::time::Instant;
-use vt_proto::user::{STREAM_USER, stream_password};
+use vt_proto::user::{ALLOW_ANY_DEFINER, STREAM_USER, stream_password};
 
 use super::{
     accounts::{AccountsError, be_alone},
@@ -17,7 +17,7 @@ use super::{
 };
 use crate::config::PasswordFile;
 use crate::mysqld::{
-    ADMIN_USER, APP_TABLES, APP_USER, CLONE_USER,
+    ADMIN_USER, APP_TABLES, APP_USER, CLONE_USER, DEFINERS,
     admin_conn::{AdminConn, AdminError, QUERY_TIMEOUT},
     app_account, app_commit_grants, clone_account, passwords, stream_account,
     users::{Account, Held, MONITORING_SCHEMA},
@@ -30,7 +30,7 @@ const STATEMENTS_MIN: usize = 50;
 const LOGIN_LIMIT: Duration = Duration::from_millis(500);
 /// The error codes of a refused login: wrong password, or an unknown, expired or locked account.
 const NOT_LET_IN: [u16; 3] = [1045, 1862, 3118];
-/// The error code for dropping an account that is the definer of a stored object.
+/// The error code for creating an account that is already the definer of a stored object.
 const IS_DEFINER: u16 = 4006;
 
 const ACCOUNTS: &str = "SELECT user, COALESCE(user_attributes->>'$.metadata.vitrail', ''), SHA2(authentication_string, 256), \
@@ -339,8 +339,7 @@ impl Changing<'_> {
             Some(found) => (Vec::new(), &found.held),
         };
         for statement in first {
-            conn.execute_secret("creating an account", &statement, QUERY_TIMEOUT)
-                .await?;
+            create_account(conn, &statement).await?;
         }
         for (index, statement) in account.grants(held).iter().enumerate() {
             // Grants on many tables in many shards take thousands of statements. The next call does the rest.
@@ -372,18 +371,32 @@ impl Changing<'_> {
     }
 }
 
-/// Drops the account. If it is the definer of stored objects, it is locked instead, so that they keep working.
+/// Drops the account. If it is the definer of stored objects, it is locked instead, so that they keep working. MySQL would not
+/// refuse to drop it once the agent may name any definer.
 async fn drop_user(conn: &mut AdminConn, name: &str) -> Result<(), AdminError> {
-    let account = format!("'{}'@'%'", quoted(name));
-    match conn
-        .execute(&format!("DROP USER IF EXISTS {account}"))
-        .await
-    {
+    let name = quoted(name);
+    let named = format!(
+        "SELECT 1 FROM ({DEFINERS}) AS named (definer) WHERE definer = CAST('{name}@%' AS BINARY)"
+    );
+    let statement = if conn.rows::<u8>(&named).await?.is_empty() {
+        format!("DROP USER IF EXISTS '{name}'@'%'")
+    } else {
+        format!("ALTER USER '{name}'@'%' ACCOUNT LOCK")
+    };
+    conn.execute(&statement).await
+}
+
+/// A replica can have applied a user's views before it has the account.
+async fn create_account(conn: &mut AdminConn, statement: &str) -> Result<(), AdminError> {
+    let what = "creating an account";
+    match conn.execute_secret(what, statement, QUERY_TIMEOUT).await {
         Err(error) if error.code() == Some(IS_DEFINER) => {
-            conn.execute(&format!("ALTER USER {account} ACCOUNT LOCK"))
-                .await
+            for statement in ALLOW_ANY_DEFINER {
+                conn.execute(statement).await?;
+            }
+            conn.execute_secret(what, statement, QUERY_TIMEOUT).await
         }
-        dropped => dropped,
+        created => created,
     }
 }
 

@@ -18,6 +18,9 @@ use crate::{
     persisted::{Primaryship, Record},
 };
 
+/// MySQL's ER_NO_SUCH_USER.
+const NO_SUCH_DEFINER: u32 = 1449;
+
 /// How long the source must refuse a replica before it is cloned. A source still applying its relay log refuses
 /// replicas that are ahead.
 const FATAL_PATIENCE_MS: u64 = 10_000;
@@ -69,6 +72,13 @@ pub(super) fn step(view: &View<'_>, order: &Order<'_>) -> NextStep {
         return step;
     }
     if let Some(step) = tell_unkept(view, order, server) {
+        return step;
+    }
+    // A view over another view stops the applier until that one's definer has an account.
+    let error = server.channel.as_ref().and_then(|it| it.sql_error.as_ref());
+    if error.is_some_and(|it| it.0 == NO_SUCH_DEFINER)
+        && let Some(step) = settle_users(view)
+    {
         return step;
     }
     if let Some(step) = tell_stuck(view, order, server) {

@@ -159,33 +159,20 @@ impl Session {
         }
     }
 
-    /// Gives the agent's account on this server the right to name other definers. No account could grant it that.
+    /// Gives the agent's account on this server the right to name other definers.
     pub async fn allow_any_definer(&mut self) -> Result<()> {
-        let privileges: &[&str] = match self.number("SELECT 0 /*!80200 + 1 */").await? {
-            0 => &["SET_USER_ID"],
-            _ => &["SET_ANY_DEFINER", "ALLOW_NONEXISTENT_DEFINER"],
-        };
-        let account =
-            "SUBSTRING_INDEX(CURRENT_USER(), '@', 1), SUBSTRING_INDEX(CURRENT_USER(), '@', -1)";
-        let sql = format!(
-            "SELECT COUNT(*) FROM information_schema.user_privileges WHERE privilege_type = '{}' \
-             AND grantee = (SELECT CONCAT(QUOTE(u), '@', QUOTE(h)) FROM (SELECT {account}) AS a (u, h))",
-            privileges[0]
-        );
-        let has_them = self.number(&sql).await? > 0;
+        let sql = "SELECT COUNT(*) FROM mysql.global_grants WHERE priv IN ('SET_USER_ID', 'SET_ANY_DEFINER') \
+            AND CONCAT(user, '@', host) = CURRENT_USER()";
+        let has_them = self.number(sql).await? > 0;
         self.run("COMMIT").await?;
         if has_them {
             return Ok(());
         }
         self.run("SET @logs = @@sql_log_bin, sql_log_bin = 0")
             .await?;
-        let rows = privileges
-            .iter()
-            .map(|it| format!("({account}, '{it}', 'N')"));
-        let rows = Vec::from_iter(rows).join(", ");
-        self.run(&format!("REPLACE INTO mysql.global_grants VALUES {rows}"))
-            .await?;
-        self.run("FLUSH PRIVILEGES").await?;
+        for statement in vt_proto::user::ALLOW_ANY_DEFINER {
+            self.run(statement).await?;
+        }
         self.run("SET sql_log_bin = @logs").await.map(drop)
     }
 }
