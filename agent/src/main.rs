@@ -49,6 +49,9 @@ enum Command {
         /// Replace the running agent, which keeps its clients until they leave
         #[arg(long)]
         take_over: bool,
+        /// Run in a new process that has no parent but the service manager
+        #[arg(long, hide = true)]
+        detach: bool,
     },
     /// Start a new agent in place of the running one, without disconnecting clients; `systemctl reload vt-agent` runs this
     Restart(ConfigArgs),
@@ -92,11 +95,20 @@ fn main() -> ExitCode {
             config: PathBuf::from("/etc/vitrail/agent.toml"),
         }),
         take_over: false,
+        detach: false,
     });
     match command {
-        Command::Run { args, take_over } => {
-            with_config(args, |config, path| run(config, path, take_over))
-        }
+        Command::Run {
+            args,
+            take_over,
+            detach,
+        } => with_config(args, |config, path| {
+            if detach {
+                // There is no other thread yet.
+                nix::unistd::daemon(true, true)?;
+            }
+            run(config, path, take_over)
+        }),
         Command::Restart(args) => with_config(args, |config, path| {
             app::handover::restart(&config.data_dir, &path)
         }),

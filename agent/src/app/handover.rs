@@ -13,8 +13,8 @@ use std::{
     mem::MaybeUninit,
     net::TcpListener,
     os::{
-        fd::AsFd as _,
-        unix::{fs::PermissionsExt as _, net, process::CommandExt as _},
+        fd::{AsFd as _, OwnedFd},
+        unix::{fs::PermissionsExt as _, net},
     },
     path::Path,
     process::{Command, Stdio},
@@ -235,8 +235,8 @@ pub(super) async fn orphaned(data_dir: &Path) {
     }
 }
 
-/// Starts this program as the running agent's successor, and returns once it serves. The new agent outlives this
-/// process, so it becomes a child of the service manager, which can then see its end.
+/// Starts this program as the running agent's successor, and returns once it serves. The new agent detaches itself, so that
+/// it is the service manager's child before it becomes the main process. systemd would not wait for it at a stop otherwise.
 pub fn restart(data_dir: &Path, config_path: &Path) -> anyhow::Result<()> {
     let (running, manager) = call(data_dir)?;
     let running_pid = peer_pid(&running)?;
@@ -244,10 +244,13 @@ pub fn restart(data_dir: &Path, config_path: &Path) -> anyhow::Result<()> {
     let mut command = Command::new(
         std::env::current_exe().context("cannot find the path of the vt-agent program")?,
     );
+    // Its end closes this pair.
+    let (mut life, its_end) = net::UnixStream::pair()?;
+    life.set_read_timeout(Some(LOOK_PAUSE))?;
     command
-        .args(["run", "--take-over", "--config"])
+        .args(["run", "--take-over", "--detach", "--config"])
         .arg(config_path)
-        .stdin(Stdio::null());
+        .stdin(OwnedFd::from(its_end));
     if !manager.is_empty() {
         anyhow::ensure!(
             std::env::var_os("MAINPID").is_some(),
@@ -255,7 +258,7 @@ pub fn restart(data_dir: &Path, config_path: &Path) -> anyhow::Result<()> {
         );
         command.env(NOTIFY_SOCKET, manager);
     } else {
-        // The new agent must not end with the caller's terminal, or keep the caller's pipe open.
+        // The new agent must not keep the caller's pipe open.
         let log = |descriptor| {
             let path = format!("/proc/{running_pid}/fd/{descriptor}");
             fs::File::options()
@@ -263,25 +266,22 @@ pub fn restart(data_dir: &Path, config_path: &Path) -> anyhow::Result<()> {
                 .open(path)
                 .map_or(Stdio::null(), Stdio::from)
         };
-        command.process_group(0).stdout(log(1)).stderr(log(2));
+        command.stdout(log(1)).stderr(log(2));
     }
-    let mut child = command.spawn().context("cannot start the new agent")?;
+    command.status().context("cannot start the new agent")?;
+    drop(command);
     let deadline = Instant::now() + 3 * STEP_TIME_MAX;
     while Instant::now() < deadline {
-        if let Some(status) = child.try_wait()? {
-            bail!("the new agent has ended with {status}; its log says why");
+        if life.read(&mut [0]).is_ok() {
+            bail!("the new agent has ended; its log says why");
         }
-        std::thread::sleep(LOOK_PAUSE);
         if call(data_dir)
-            .is_ok_and(|(stream, _)| peer_pid(&stream).is_ok_and(|it| it == child.id()))
+            .is_ok_and(|(stream, _)| peer_pid(&stream).is_ok_and(|it| it != running_pid))
         {
             return Ok(());
         }
     }
-    bail!(
-        "the new agent (pid {}) does not serve yet; see its log",
-        child.id()
-    )
+    bail!("the new agent does not serve yet; see its log")
 }
 
 #[cfg(test)]

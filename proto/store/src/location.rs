@@ -169,6 +169,8 @@ impl Bucket {
             .with_bucket_name(&self.name)
             // A bucket with Object Lock refuses a PUT without a checksum. The request's signature needs SHA-256 anyway.
             .with_checksum_algorithm(Checksum::SHA256)
+            // Some stores lack DeleteObjects, and objects are deleted singly anyway.
+            .with_disable_bulk_delete(true)
             .with_client_options(options)
             .with_retry(retry);
         if let Some(token) = &credentials.token {

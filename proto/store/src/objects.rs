@@ -15,12 +15,17 @@ use futures_util::TryStreamExt;
 use object_store::{
     Error, ObjectStore, ObjectStoreExt, PutMode, local::LocalFileSystem, path::Path,
 };
-use tokio::{sync::Semaphore, time::timeout};
+use tokio::{
+    sync::Semaphore,
+    time::{sleep, timeout},
+};
 
 use crate::{
     error::{Result, StoreError},
     location::{Credentials, Location, REQUEST_TIME_MAX, StoreConfig},
 };
+
+const RIVAL_PAUSES: [Duration; 4] = [Duration::from_millis(500); 4];
 
 pub(crate) const MARKER: &str = "store.json";
 const REASON_LENGTH_MAX: usize = 200;
@@ -135,11 +140,19 @@ impl Objects {
     /// attempt's response was lost.
     pub async fn put(self: &Arc<Self>, name: &str, bytes: Bytes) -> Result<()> {
         let (client, path) = (self.client(name == MARKER).await?, Path::from(name));
-        let put = client.put_opts(&path, bytes.clone().into(), PutMode::Create.into());
-        match self.limited(name, put).await {
-            Err(StoreError::Conflict(_)) if self.get(name).await? == bytes => Ok(()),
-            other => other.map(drop),
+        for pause in RIVAL_PAUSES {
+            let put = client.put_opts(&path, bytes.clone().into(), PutMode::Create.into());
+            let conflict = match self.limited(name, put).await {
+                Err(conflict @ StoreError::Conflict(_)) => conflict,
+                other => return other.map(drop),
+            };
+            match self.get(name).await {
+                // S3 also reports a conflict with a write that is still under way, and may yet fail.
+                Err(StoreError::Missing(_)) => sleep(pause).await,
+                stored => return (stored? == bytes).then_some(()).ok_or(conflict),
+            }
         }
+        Err(self.away(format!("another write of {name} is still under way")))
     }
 
     pub async fn get(self: &Arc<Self>, name: &str) -> Result<Bytes> {

@@ -1,4 +1,12 @@
 # Refuses a wrong inventory before anything is changed, and names the variable.
+- name: Check the version of Ansible
+  run_once: true
+  ansible.builtin.assert:
+    quiet: true
+    that: ansible_version.full is version('2.17', '>=')
+    fail_msg: >-
+      The playbooks need ansible-core 2.17 or newer, and this is {{ ansible_version.full }}. Install it with pipx.
+
 - name: Check the groups
   run_once: true
   ansible.builtin.assert:

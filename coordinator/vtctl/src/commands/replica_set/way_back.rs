@@ -243,7 +243,7 @@ fn replication_statements(
     all.push(format!(
         "CHANGE REPLICATION SOURCE TO SOURCE_HOST = '{}', SOURCE_PORT = {port},\n  \
          SOURCE_USER = '{}|{keyspace}', SOURCE_PASSWORD = '{password}',\n  \
-         SOURCE_AUTO_POSITION = 1, SOURCE_CONNECT_RETRY = 1, SOURCE_RETRY_COUNT = 0,\n  \
+         SOURCE_AUTO_POSITION = 1, SOURCE_CONNECT_RETRY = 1, SOURCE_RETRY_COUNT = 100000000,\n  \
          {security} FOR CHANNEL '{CHANNEL}'",
         host.replace('\'', "''"),
         way.stream_user
