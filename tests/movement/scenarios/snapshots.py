@@ -1,15 +1,17 @@
 """Reads over several replica sets see whole transactions."""
 
+import itertools
 import os
 import random
 from collections import Counter
 from collections.abc import Callable
+from contextlib import suppress
 
 import pymysql
 
 from ..bank import Bank, Tellers, require_atomic_commits, transfer
 from ..cluster import MAIN, SECOND
-from ..expect import contains, equal, expect, fails, until
+from ..expect import Cases, contains, equal, expect, fails, until
 from ..session import Session
 from ..stage import Stage, scenario
 
@@ -150,6 +152,25 @@ def a_snapshot_that_no_statement_has_needed_may_be_lost(stage: Stage) -> None:
     second.run(f"KILL {until('the other replica set has a snapshot', lambda: second.column(opened), pause=0.2)[0]}")
     session.run(f"SELECT id FROM accounts WHERE id = {one}", *transfer(3, one, other), "COMMIT")
     equal(bank.check(), {2, 3}, "the transfers")
+
+
+@scenario(353)
+def a_write_that_is_lost_before_the_first_read_fails_its_transaction(stage: Stage) -> None:
+    require_atomic_commits(stage.cluster)
+    bank, cases = Bank(stage), Cases()
+    admins = {it: stage.admin(stage.cluster.primary(it)) for it in bank.ids}
+    holders = f"SELECT processlist_id FROM performance_schema.data_locks JOIN performance_schema.threads USING (thread_id) WHERE object_schema LIKE '{bank.keyspace}$%'"
+    for written, read in itertools.product(((MAIN,), (SECOND,), (MAIN, SECOND), (SECOND, MAIN)), bank.ids):
+        for lost in written:
+            with cases.case(f"writes to {written}, {lost} lost, a read of {read}"), stage.cluster.application(bank.keyspace) as session:
+                session.run("BEGIN", *(f"UPDATE accounts SET balance = balance + 1 WHERE id = {bank.ids[it][0]}" for it in written))
+                admins[lost].run(f"KILL {admins[lost].value(holders)}")
+                with suppress(pymysql.MySQLError):
+                    session.run(f"SELECT balance FROM accounts WHERE id = {bank.ids[read][1]}")
+                with fails("9002"):
+                    session.run("COMMIT")
+    cases.finish()
+    equal(stage.application(bank.keyspace).rows("SELECT * FROM accounts WHERE balance <> 0"), [], "the changed accounts")
 
 
 @scenario(354)

@@ -200,7 +200,7 @@ impl<'a> Opening<'a> {
         // Snapshots that were not checked must not be read. Where others cannot be had, the transaction is over.
         let is_undone = outcome.is_ok()
             || self.reader(0, Instant::now()).can_reopen
-                && self.own.broken.is_none()
+                && !self.has_lost_part()
                 && self.undo().await;
         let (transaction, worker, own) = (self.transaction, self.worker, self.own);
         transaction.last = None;
@@ -253,6 +253,13 @@ impl<'a> Opening<'a> {
         }
         self.own.stop_interrupts();
         self.begin_own_again(Duration::ZERO).await.is_ok()
+    }
+
+    /// A connection that has lost its transaction no longer knows that it had written, so it must not begin again.
+    fn has_lost_part(&self) -> bool {
+        let mut used = self.seats.iter().filter(|it| !it.is_standby);
+        self.own.broken.is_some()
+            || used.any(|seat| self.state_of(seat).is_some_and(|it| it.broken.is_some()))
     }
 
     fn state_of(&self, seat: &Seat) -> Option<&State> {
@@ -368,7 +375,7 @@ impl<'a> Opening<'a> {
             .filter(|it| it.need != Need::Spare)
             .count()
             > 1
-            || self.own.broken.is_some()
+            || self.has_lost_part()
         {
             self.worker.metrics.snapshot_failures.inc();
             return Err(error.into());
