@@ -220,8 +220,9 @@ fn note_writes(state: &mut State, request: &Request, summary: &Summary) {
         request.reach.iter().for_each(|it| state.written.add(it));
     }
     state.has_written = !is_over && (state.has_written || request.writes() && !is_read_only);
-    state.has_locked =
-        !is_over && (state.has_locked || request.traits.intersects(Traits::LOCKING_READ));
+    // A function may have locked rows, and its snapshot cannot be opened again either.
+    let locks = request.runs_program || request.traits.intersects(Traits::LOCKING_READ);
+    state.has_locked = !is_over && (state.has_locked || locks);
     let is_another = request.traits.intersects(Traits::IMPLICIT_COMMIT) && summary.error.is_none();
     state.has_view &= !(is_over || is_another || summary.error == Some(LOCK_DEADLOCK));
 }
