@@ -144,6 +144,10 @@ fn is_of_foreign_program(message: &str, follow: &Follow) -> bool {
 
 /// MySQL's filters do not cover routines and events. If the applier has stopped at one, it is made to pass over it.
 async fn pass_foreign_program(conn: &mut AdminConn, follow: &Follow) -> Result<bool, StatusError> {
+    // Without a GTID only the next transaction could be skipped, which might be another one.
+    if matches!(follow.dump, Some(Position::File { .. })) {
+        return Ok(false);
+    }
     let stopped = format!(
         "SELECT applying_transaction, last_error_message FROM performance_schema.replication_applier_status_by_worker \
          JOIN performance_schema.replication_applier_status AS applier USING (channel_name) \
@@ -156,11 +160,6 @@ async fn pass_foreign_program(conn: &mut AdminConn, follow: &Follow) -> Result<b
             gtid,
             "passing over DDL for a stored program of a database that is not followed"
         );
-        if matches!(follow.dump, Some(Position::File { .. })) {
-            conn.execute("SET GLOBAL sql_replica_skip_counter = 1")
-                .await?;
-            break;
-        }
         let next = format!("SET gtid_next = '{}'", quoted(gtid));
         for statement in [&next, "BEGIN", "COMMIT", "SET gtid_next = 'AUTOMATIC'"] {
             conn.execute(statement).await?;
