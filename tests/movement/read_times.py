@@ -9,6 +9,7 @@ from statistics import mean, median
 
 from .bank import SETS, TRANSFERS, Bank, require_atomic_commits, transfer
 from .cluster import MAIN, SECOND
+from .metrics import snapshot_counts
 from .session import Session
 from .stage import Stage
 
@@ -85,7 +86,10 @@ def measure(stage: Stage) -> None:
     show("a sum over two replica sets", "ms", quiet_ms(stage, bank, TOTAL))
     show("a transaction with that sum", "ms", quiet_ms(stage, bank, "BEGIN", TOTAL, "COMMIT"))
     show("an atomic commit, without and with marks", "ms", commit_ms(stage, bank), goal="<=1.05")
+    before = snapshot_counts(stage.cluster)
     reads, commits, rates = map(list, zip(*beside_commits(stage, bank), strict=True))
     show("the sum beside conflicting commits; its wait, in commit times", "ms", reads, (reads[1] - reads[0]) / commits[0], "<=0.5")
     show("the time of those commits", "ms", commits)
     show("their rate", "/s", rates, goal=">=0.8")
+    counts = snapshot_counts(stage.cluster) - before
+    print("For each check of those sums:", ", ".join(f"{count / counts['checks']:.2f} {name}" for name, count in sorted(counts.items())))

@@ -79,6 +79,12 @@ pub enum Step {
 }
 
 impl Reader {
+    /// Whether the notes are worth a round trip if the next snapshots differ. A commit that was not excused is mostly followed
+    /// by others like it, and then a quick attempt is likelier to end the wait.
+    pub fn reads_notes(self) -> bool {
+        self.differed == 0 || self.joins_late || self.differed == PAUSES_MS.len()
+    }
+
     pub fn next(self) -> Step {
         let pause = self
             .differed

@@ -334,7 +334,7 @@ impl<'a> Opening<'a> {
                         self.worker.metrics.snapshot_retries.inc();
                         self.reopen(pause).await?;
                     }
-                    if self.differences().await?.is_empty() {
+                    if self.differences(reader.reads_notes()).await?.is_empty() {
                         return Ok(());
                     }
                     // Replicas that lag differ by many commits, so their notes are read only once.

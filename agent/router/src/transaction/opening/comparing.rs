@@ -47,7 +47,7 @@ impl Opening<'_> {
     }
 
     /// Opens the snapshots. Empty if they have the same commits, or differ only in some that are excused now.
-    pub(super) async fn differences(&mut self) -> Result<Differences, Failure> {
+    pub(super) async fn differences(&mut self, reads_notes: bool) -> Result<Differences, Failure> {
         let reading = self.on_each(true).await?;
         let need = |name: &_| {
             let mut seats = self.seats.iter();
@@ -61,7 +61,7 @@ impl Opening<'_> {
         differences.retain(|(one, other), _| [one, other].map(need) != [Some(Need::InView); 2]);
         if !differences.is_empty() {
             self.worker.habits.note_difference();
-            if self.excuse(&differences).await? {
+            if reads_notes && self.excuse(&differences).await? {
                 self.worker.metrics.snapshot_excuses.inc();
                 differences.clear();
             }
@@ -142,7 +142,7 @@ impl Opening<'_> {
             rows: rows.unwrap_or_else(|| WHOLE.to_vec()),
         };
         let is_done = if let Some(guest) = self.worker.closings.join(&extent).await {
-            self.differences().await?.is_empty() && (!needs_proof || guest.leave().await)
+            self.differences(true).await?.is_empty() && (!needs_proof || guest.leave().await)
         } else if extent.rows == WHOLE {
             return self.close(extent).await;
         } else {
@@ -173,7 +173,7 @@ impl Opening<'_> {
         let opened = async {
             gate.close(worker, &rows).await?;
             host.admit();
-            let differences = self.differences().await?;
+            let differences = self.differences(true).await?;
             let lasting = if differences.is_empty() || rows != WHOLE {
                 BTreeMap::new()
             } else {
