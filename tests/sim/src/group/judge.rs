@@ -99,10 +99,6 @@ impl Judge {
         self.memberships.values().next_back()
     }
 
-    pub(super) fn acknowledged(&self) -> usize {
-        self.acknowledged.len()
-    }
-
     /// How many terms had a leader.
     pub(super) fn terms(&self) -> u64 {
         self.leaders.len() as u64

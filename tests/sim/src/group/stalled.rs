@@ -1,6 +1,7 @@
 //! A scenario in which the leader's disk hangs permanently. The other members are healthy and must continue without it.
 
 use super::{
+    client::key,
     faults::Focus,
     network::MS,
     world::{SimEvent, World},
@@ -8,7 +9,7 @@ use super::{
 
 /// Writes that were on disk before the stall have been answered within this time.
 const ANSWERED_WITHIN_MS: u64 = 1_000;
-/// How much longer, after `ANSWERED_WITHIN_MS`, another member may take to lead and acknowledge writes. It covers
+/// How much longer, after `ANSWERED_WITHIN_MS`, another member may take to lead and commit writes. It covers
 /// detecting the stall, a failed leadership transfer, two elections, and the clients' timeout and retries.
 const SERVES_WITHIN_MS: u64 = 4_500;
 
@@ -23,10 +24,16 @@ impl World {
         }
     }
 
-    /// Checks that the other members took over in time. `told`: the number of acknowledged writes at the first check.
-    pub(super) fn without_hung(&mut self, host: usize, told: Option<usize>) {
+    /// Checks that the other members took over in time. `told`: the revision of the newest write at the first check. The
+    /// clients' answers cannot show that, because on a lossy network they may all have given up.
+    pub(super) fn without_hung(&mut self, host: usize, told: Option<u64>) {
         let id = self.hosts[host].id;
-        let now_told = self.judge.acknowledged();
+        let processes = self.hosts.iter().filter_map(|it| it.process.as_ref());
+        let now_told = processes
+            .map(|it| it.member.core().state())
+            .flat_map(|it| (0..self.records).map(|record| it.revision_of(&key(record)).0))
+            .max()
+            .unwrap_or(0);
         let Some(told) = told else {
             let told = Some(now_told);
             let happening = SimEvent::WithoutHung { host, told };

@@ -123,7 +123,7 @@ pub(super) enum SimEvent {
     /// Checks that the group works without the member whose disk is stalled.
     WithoutHung {
         host: usize,
-        told: Option<usize>,
+        told: Option<u64>,
     },
     Operate,
     Watch {

@@ -28,10 +28,12 @@ fn coordinator_groups_are_safe_under_faults_and_recover_after_them() {
 /// A leader that cannot write decides nothing, so another member must take over soon, even on a bad network.
 #[test]
 fn another_member_takes_over_when_the_leaders_disk_hangs() {
-    SEEDS.hold(3, |seed| Plan {
+    let plan = |seed| Plan {
         focus: Focus::DiskOfLeader,
         ..Plan::of(seed)
-    });
+    };
+    SEEDS.hold(3, plan);
+    runs::hold([771_201_307], plan);
 }
 
 /// Each sabotage breaks one rule that the members rely on. A checker that missed it would also miss a real bug.
