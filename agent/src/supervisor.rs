@@ -146,7 +146,7 @@ impl Supervisor {
             started: now,
             hot_until: now + HOT,
             foreseen: None,
-            starved: Starved::default(),
+            starved: Starved::new(),
             logged: (None, None),
             metrics,
         };
@@ -163,6 +163,11 @@ impl Supervisor {
     /// Runs until cancelled. mysqld keeps running afterwards.
     pub async fn run(mut self, cancel: CancellationToken) {
         self.recall();
+        tokio::spawn(
+            cancel
+                .clone()
+                .run_until_cancelled_owned(self.starved.clone().keep_time()),
+        );
         loop {
             tokio::select! {
                 () = cancel.cancelled() => break,
@@ -491,9 +496,8 @@ impl Supervisor {
             true => OBSERVE_PERIOD_HOT,
         };
         let mut guard = self.host.guard_events();
-        let began = Instant::now();
         tokio::select! {
-            () = tokio::time::sleep(period) => self.starved.slept(period, began.elapsed()),
+            () = tokio::time::sleep(period) => {}
             Ok(()) = guard.changed() => { self.hot_until = Instant::now() + HOT; }
             Ok(()) = self.arrivals.changed() => {
                 self.arrivals.mark_changed();

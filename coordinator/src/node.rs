@@ -20,7 +20,7 @@ use vt_coordinator_core::{
     TICK_MS,
     consensus::member::{Counts, Input, Limits, Member, MemberConfig, Output, StopReason, Token},
     event::Now,
-    health::OWN_STALL_MS,
+    health::{LATE_MS_MIN, OWN_STALL_MS},
 };
 use vt_proto::{topology::AuditEvent, wire::MemberMessage};
 
@@ -308,7 +308,13 @@ impl Node {
                 self.metrics.reports.inc();
                 self.member.take(now, Input::Report(report));
             }
-            Request::Pulse => self.pulses.arrived(now.monotonic_ms),
+            Request::Pulse { due_ms } => {
+                self.pulses.arrived(now.monotonic_ms);
+                let late_ms = now.monotonic_ms.saturating_sub(due_ms);
+                if late_ms >= LATE_MS_MIN {
+                    self.member.take(now, Input::Late { late_ms });
+                }
+            }
             Request::Relayed(snapshot) => {
                 self.member.take(now, Input::Relayed(snapshot));
             }

@@ -325,6 +325,16 @@ impl Report {
             && !(self.has_bad_disk() || self.stop_asked)
     }
 
+    /// For operators: whether the tablet is the open primary of this epoch, also while mysqld is too busy to say so.
+    pub fn seems_to_serve(&self, epoch: Epoch) -> bool {
+        let is_busy = matches!(self.mysqld, MysqldState::Unresponsive { .. })
+            && self
+                .write_probe
+                .as_ref()
+                .is_some_and(|it| it.failure.is_none() || self.starved);
+        self.serving == Some(epoch) || is_busy && self.promised == epoch
+    }
+
     /// Whether the last test write to mysqld's disk failed or stalled.
     pub fn has_bad_disk(&self) -> bool {
         self.disk_probe

@@ -24,6 +24,7 @@ from . import (
     real_schemas,
     scenarios,
     sharded_schemas,
+    stops,
     whole_reads,
 )
 from .cluster import Cluster
@@ -106,6 +107,7 @@ def main() -> int:
     parser.add_argument("--time-commits", action="store_true", help="measure atomic commits, and play no scenario")
     parser.add_argument("--time-reads", action="store_true", help="measure the check of snapshots, and play no scenario")
     parser.add_argument("--read-bank", type=int, metavar="COUNT", help="look for a torn read among so many, and play no scenario")
+    parser.add_argument("--stop-for", type=float, metavar="MINUTES", help="stop the leader and the agents at random, and play no scenario")
     parser.add_argument("--time-moves", type=int, metavar="MIB", help="measure moves of so much data, and play no scenario")
     parser.add_argument("--shard", action="store_true", help="with --schemas: shard each schema as the advisor suggests, and move half of it")
     parser.add_argument("--schemas", nargs="+", type=Path, metavar="FILE", help="change every table that these SQL files create, and play no scenario")
@@ -136,6 +138,10 @@ def main() -> int:
             if not is_right:
                 keep_logs(cluster, "reads")
         return int(not is_right)
+    if arguments.stop_for:
+        with running_cluster(arguments.own_mount, (2, 3)) as cluster, Stage(cluster) as stage:
+            stops.play(stage, arguments.stop_for)
+        return 0
     if arguments.time_commits or arguments.time_reads or arguments.time_keys or arguments.time_moves:
         # On a real disk, because a commit mostly waits for fsync.
         with running_cluster(wants_own_mount=False, shape=(2, 2) if arguments.time_keys else (2, 3)) as cluster, Stage(cluster) as stage:

@@ -119,11 +119,13 @@ impl Inspector {
     fn inspect(&self, wanted: &Inspect) -> Inspection {
         let work = self.router.as_ref().map(|router| router.inspect(wanted));
         let row_check = self.problems.rows.as_ref().zip(wanted.row_check.as_ref());
+        let lock_waits = self.lock_waits(wanted);
         Inspection {
             host: wanted.host.then(|| self.host()),
             logs: if wanted.logs { self.logs() } else { Vec::new() },
             file_users: self.file_users.clone(),
-            lock_waits: self.lock_waits(wanted).unwrap_or_default(),
+            lacks_lock_waits: lock_waits.is_none() && self.mysqld_pid().is_some(),
+            lock_waits: lock_waits.unwrap_or_default(),
             table_sizes: self.table_sizes(wanted),
             row_check: row_check.map(|(checker, order)| checker.answer(order)),
             ..work.unwrap_or_default()
@@ -141,10 +143,10 @@ impl Inspector {
 
     /// Asks mysqld for its lock waits. `None` if it does not answer in time; the sessions are still reported then.
     fn lock_waits(&self, wanted: &Inspect) -> Option<Vec<LockWait>> {
-        let (server, socket, password) = self
-            .mysqld
-            .as_ref()
-            .filter(|_| wanted.rows_max > 0 || wanted.waiting_ms > 0)?;
+        let is_wanted = wanted.rows_max > 0 || wanted.waiting_ms > 0;
+        let Some((server, socket, password)) = self.mysqld.as_ref().filter(|_| is_wanted) else {
+            return Some(Vec::new());
+        };
         let pairs = query(lock_waits::find(socket, password.expose()))?;
         let wait = |(waiter, holder)| LockWait {
             server: server.clone(),
@@ -160,13 +162,17 @@ impl Inspector {
         query(safe_settings::find(socket, password.expose(), &include))
     }
 
+    fn mysqld_pid(&self) -> Option<u32> {
+        let pid = text(&self.pid_file).trim().parse().ok();
+        // The pid file outlives a killed mysqld, and another process may have that pid by now.
+        pid.filter(|pid| text(format!("/proc/{pid}/comm")).starts_with("mysqld"))
+    }
+
     fn host(&self) -> HostFacts {
         let wanted = RefreshKind::nothing().with_memory(MemoryRefreshKind::everything());
         let system = System::new_with_specifics(wanted).ok();
         let memory = system.as_ref().filter(|it| it.total_memory() > 0);
-        let mysqld = text(&self.pid_file).trim().parse::<u32>().ok();
-        // The pid file outlives a killed mysqld, and another process may have that pid by now.
-        let mysqld = mysqld.filter(|pid| text(format!("/proc/{pid}/comm")).starts_with("mysqld"));
+        let mysqld = self.mysqld_pid();
         let own = process("vt-agent", std::process::id());
         let is_hidden = |unit: &&str| {
             let places = ["/etc/systemd/system", "/usr/lib/systemd/system"];

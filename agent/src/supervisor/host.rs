@@ -431,9 +431,9 @@ impl Host {
         }
     }
 
-    fn is_silent_for_long(&self) -> bool {
-        let unanswered = self.unanswered;
-        unanswered.is_some_and(|since| since.elapsed() >= LONG_SILENCE)
+    fn may_only_be_slow(&self) -> bool {
+        let is_long = |since: Instant| since.elapsed() >= LONG_SILENCE;
+        self.unanswered.is_some_and(is_long) || self.status.pid().is_some_and(wants_processor)
     }
 
     /// Queries mysqld with a timeout. One that just failed to answer is skipped, so that fencing is not delayed.
@@ -447,7 +447,7 @@ impl Host {
                 return Err("it did not answer a moment ago".to_owned());
             }
             // Use the full timeout again, so that a slow mysqld is not mistaken for a hung one.
-            Some(_) if self.is_silent_for_long() => ASK_LIMIT,
+            Some(_) if self.may_only_be_slow() => ASK_LIMIT,
             Some(_) => SILENT_LIMIT,
             None => ASK_LIMIT,
         };

@@ -1,32 +1,60 @@
 //! Detects that this host is short of CPU time. Then a slow local process is not necessarily dead, and a peer that this
 //! host does not hear is not necessarily silent.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-/// A sleep that overruns by this much indicates that the CPUs were busy.
+use tokio::{
+    sync::watch,
+    time::{Instant, sleep},
+};
+
+const PERIOD: Duration = Duration::from_millis(100);
+/// A sleep that overruns by this much indicates that the CPUs were busy, or that this process was stopped.
 const OVERSLEPT: Duration = Duration::from_millis(250);
 /// How long the host counts as short of CPU time after the last sign of it.
 const LASTS: Duration = Duration::from_secs(2);
 
-#[derive(Debug, Default)]
-pub(super) struct Starved {
+#[derive(Clone, Copy, Debug)]
+struct Signs {
+    woke: Instant,
     seen: Option<Instant>,
 }
 
+impl Signs {
+    /// The sleep that is under way counts too, because the supervisor may wake up first.
+    fn last(&self, now: Instant) -> Option<Instant> {
+        let has_overslept = now - self.woke > PERIOD + OVERSLEPT;
+        has_overslept.then_some(now).or(self.seen)
+    }
+}
+
+#[derive(Clone, Debug)]
+pub(super) struct Starved(watch::Sender<Signs>);
+
 impl Starved {
-    /// Records how long a sleep took. A large overrun marks the host as short of CPU time.
-    pub(super) fn slept(&mut self, wanted: Duration, took: Duration) {
-        if took > wanted + OVERSLEPT {
-            self.note();
+    pub(super) fn new() -> Self {
+        Self(watch::Sender::new(Signs {
+            woke: Instant::now(),
+            seen: None,
+        }))
+    }
+
+    /// Sleeps again and again, so that a delay is noticed whatever the supervisor is doing.
+    pub(super) async fn keep_time(self) {
+        loop {
+            self.0.send_modify(|it| it.woke = Instant::now());
+            sleep(PERIOD).await;
+            self.0.send_modify(|it| it.seen = it.last(Instant::now()));
         }
     }
 
-    pub(super) fn note(&mut self) {
-        self.seen = Some(Instant::now());
+    pub(super) fn note(&self) {
+        self.0.send_modify(|it| it.seen = Some(Instant::now()));
     }
 
     pub(super) fn is(&self) -> bool {
-        self.seen.is_some_and(|at| at.elapsed() < LASTS)
+        let last = self.0.borrow().last(Instant::now());
+        last.is_some_and(|at| at.elapsed() < LASTS)
     }
 }
 
@@ -40,11 +68,8 @@ mod tests {
 
     #[test]
     fn a_sleep_that_takes_far_too_long_marks_the_host_as_cpu_starved() {
-        let mut starved = Starved::default();
-        let period = Duration::from_millis(100);
-        starved.slept(period, period * 3);
-        assert!(!starved.is());
-        starved.slept(period, period * 4);
-        assert!(starved.is());
+        let (woke, seen) = (Instant::now(), None);
+        let after = |periods| Signs { woke, seen }.last(woke + PERIOD * periods);
+        assert_eq!([after(3), after(4)], [None, Some(woke + PERIOD * 4)]);
     }
 }

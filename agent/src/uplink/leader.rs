@@ -7,7 +7,7 @@ use tonic::{Response, Status};
 use vt_proto::{LEADER_KEY, RETRY_AFTER_KEY, topology::Endpoint};
 
 /// How long a coordinator may take to accept a new stream.
-const OPEN_TIMEOUT: Duration = Duration::from_secs(1);
+pub const OPEN_TIMEOUT: Duration = Duration::from_secs(1);
 /// The first and the longest pause after all members have been tried without success.
 const PAUSE_MIN: Duration = Duration::from_millis(50);
 const PAUSE_MAX: Duration = Duration::from_secs(1);

@@ -24,6 +24,9 @@ pub(super) struct Pace {
     /// The time from the last report to the next.
     pause: Duration,
     wanted: ReportPace,
+    /// When the first report was sent.
+    began: Option<Instant>,
+    is_answered: bool,
 }
 
 impl Pace {
@@ -33,11 +36,13 @@ impl Pace {
             sent_at: None,
             pause: REPORT_PERIOD,
             wanted,
+            began: None,
+            is_answered: false,
         }
     }
 
     pub(super) fn follow(&mut self, wanted: ReportPace) {
-        self.wanted = wanted;
+        (self.wanted, self.is_answered) = (wanted, true);
         if wanted != ReportPace::Quiet && self.is_quiet() {
             self.hurry();
         }
@@ -63,6 +68,11 @@ impl Pace {
             ReportPace::Quiet | ReportPace::Watched if quiet_ms == 0 => CROWDED_PERIOD,
             _ => REPORT_PERIOD + Duration::from_millis(quiet_ms),
         };
+        // A leader that keeps this tablet waiting is overloaded, and more reports would make that worse.
+        let waited = now - *self.began.get_or_insert(now);
+        if !self.is_answered && self.last.as_ref().is_some_and(Report::is_calm) {
+            self.pause = self.pause.max(waited.min(Duration::from_millis(QUIET_MS)));
+        }
         self.sent_at = Some(now);
     }
 
@@ -191,6 +201,19 @@ mod tests {
         }
         let lost = |times: u64| heard(times * HEARTBEAT_AGE_MS, 0, ThreadState::On);
         assert!(!differs(&lost(2), &lost(5), true));
+    }
+
+    #[test]
+    fn reports_get_rarer_until_the_leader_answers() {
+        let (mut pace, began) = (Pace::new(ReportPace::Unspecified), Instant::now());
+        let pauses = [0, 200, 800, 9_000].map(|ms| {
+            let now = began + Duration::from_millis(ms);
+            pace.send(Some(&mut heard(10, 0, ThreadState::On)), now);
+            pace.pause.as_millis()
+        });
+        assert_eq!(pauses, [200, 200, 800, 4_500]);
+        pace.follow(ReportPace::Unspecified);
+        assert_eq!(pace.pause, URGENT_SPACING);
     }
 
     #[test]

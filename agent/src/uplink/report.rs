@@ -136,10 +136,10 @@ impl Uplink {
                 if let Some(elected) = elected {
                     search.members.note_leader(None);
                     search.leader.prefer(elected);
-                    self.wait_while_calm(HEAD_START + SPREAD_OF_CALM.mul_f64(rand::random()))
+                    self.wait_while_calm(HEAD_START + self.place_in_crowd())
                         .await;
                 } else if was_up && search.is_large() {
-                    let pause = ELECTION_TIME + SPREAD_OF_CALM.mul_f64(rand::random());
+                    let pause = ELECTION_TIME + self.place_in_crowd();
                     tokio::select! {
                         () = self.wait_while_calm(pause) => {}
                         () = elections.pending() => {}
@@ -159,6 +159,16 @@ impl Uplink {
             .send_if_modified(|it| it.take().is_some());
         let connected = &self.shared.connected;
         connected.send_if_modified(|is| std::mem::replace(is, false))
+    }
+
+    /// Primaries take the first third of the time.
+    fn place_in_crowd(&self) -> Duration {
+        let newest = self.reports.borrow();
+        let is_primary = newest
+            .as_ref()
+            .is_some_and(|it| it.report.serving.is_some());
+        let thirds = if is_primary { 0.0..1.0 } else { 1.0..3.0 };
+        SPREAD_OF_CALM.mul_f64(rand::random_range(thirds) / 3.0)
     }
 
     async fn wait_while_calm(&mut self, limit: Duration) {

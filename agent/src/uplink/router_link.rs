@@ -25,7 +25,7 @@ use vt_router::elsewhere::{Question, Questions};
 use super::{
     Connections, RequestHandler, Stream,
     dial::Dialer,
-    leader::{LeaderSearch, open},
+    leader::{LeaderSearch, OPEN_TIMEOUT, open_within},
     routing::MESSAGE_LENGTH_MAX,
 };
 
@@ -33,6 +33,8 @@ use super::{
 const OUTBOX_MAX: usize = 64;
 /// The ping interval of a dedicated connection. A leader that disappears silently is noticed after twice this.
 const KEEPALIVE: Duration = Duration::from_secs(5);
+/// How long the tablet's leader may take to accept the stream. If it is only busy, asking again would add to its work.
+const PATIENCE: Duration = Duration::from_secs(30);
 /// The pause before a closed stream is reopened on the same connection.
 const PAUSE: Duration = Duration::from_millis(500);
 
@@ -76,7 +78,9 @@ impl RouterLink {
         while let Ok(found) = channel.wait_for(Option::is_some).await.map(|it| it.clone()) {
             if let Some(found) = found {
                 // The connection to a former leader may stay open, and silent.
-                let ended = self.run_stream(found, || {}, channel.changed()).await;
+                let ended = self
+                    .run_stream((found, PATIENCE), || {}, channel.changed())
+                    .await;
                 tracing::debug!(%ended, "the stream to the other routers ended");
             }
             sleep(PAUSE).await;
@@ -91,8 +95,12 @@ impl RouterLink {
             let member = search.next().await;
             let ended = match dialer.dial(&member, KEEPALIVE).await {
                 Ok(channel) => {
-                    self.run_stream(channel, || search.succeeded(&member), pending::<()>())
-                        .await
+                    self.run_stream(
+                        (channel, OPEN_TIMEOUT),
+                        || search.succeeded(&member),
+                        pending::<()>(),
+                    )
+                    .await
                 }
                 Err(status) => status,
             };
@@ -104,7 +112,7 @@ impl RouterLink {
     /// Opens the router's stream on `channel`, runs it, and returns the status with which it ended.
     async fn run_stream(
         &mut self,
-        channel: Channel,
+        (channel, open_limit): (Channel, Duration),
         opened: impl FnOnce(),
         is_outdated: impl Future,
     ) -> Status {
@@ -116,7 +124,13 @@ impl RouterLink {
         let mut client =
             RouterLinkClient::new(channel).max_decoding_message_size(MESSAGE_LENGTH_MAX);
         let opening = client.join(ReceiverStream::new(stream));
-        let mut orders = match open("the stream", opening).await {
+        let mut is_outdated = pin!(is_outdated);
+        let left = || Status::unavailable("the tablet has left this coordinator");
+        let opening = tokio::select! {
+            opening = open_within(open_limit, "the stream", opening) => opening,
+            _ = &mut is_outdated => Err(left()),
+        };
+        let mut orders = match opening {
             Ok(orders) => orders,
             Err(status) => return status,
         };
@@ -124,10 +138,9 @@ impl RouterLink {
         self.questions.is_connected.send_replace(true);
         let mut pending = PendingRequests::new();
         let mut answering = JoinSet::new();
-        let mut is_outdated = pin!(is_outdated);
         let ended = loop {
             let sent = tokio::select! {
-                _ = &mut is_outdated => Err(Status::unavailable("the tablet has left this coordinator")),
+                _ = &mut is_outdated => Err(left()),
                 Some(answered) = answering.join_next() => match answered {
                     Ok(Some(answer)) => self.send(&outbox, router_message::What::Answer(answer)),
                     _ => Ok(()),
@@ -190,6 +203,7 @@ impl RequestHandler for OnlyRouter {
             let mut answer = self.0.clone().answer(request, stream).await?;
             if let Some(inspection) = &mut answer.inspection {
                 (inspection.host, inspection.lock_waits) = (None, Vec::new());
+                inspection.lacks_lock_waits = false;
             }
             Some(answer)
         })

@@ -200,6 +200,7 @@ impl Core {
                 self.deliveries.forget(&alias);
             }
             Event::Overloaded { deaf_ms } => self.health.excuse(now, deaf_ms),
+            Event::Late { late_ms } => self.health.note_delay(now, late_ms),
             Event::Relayed { snapshot } => self.publisher.relayed(snapshot),
         }
         let sources = Sources {

@@ -39,6 +39,10 @@ pub enum Event {
     Overloaded {
         deaf_ms: u64,
     },
+    /// A report would have taken this much longer than usual to get here.
+    Late {
+        late_ms: u64,
+    },
     /// The routing snapshot that the leader has published (followers only; ignored otherwise).
     Relayed {
         snapshot: Arc<RoutingSnapshot>,

@@ -16,7 +16,12 @@ use vt_proto::{
     wire::ServerLoad,
 };
 
-use crate::{event::Now, log::state::follow_map};
+use crate::{event::Now, log::state::follow_map, timing::TICK_MS};
+
+mod lateness;
+
+use lateness::Lateness;
+pub use lateness::{LATE_MS_MIN, PATIENCE_MS_MAX};
 
 /// A tablet counts as responding while its report is this recent. Agents report every 200 ms: five may be missed.
 pub const ANSWER_AGE_MS: u64 = 1_000;
@@ -52,6 +57,10 @@ pub struct TabletHealth {
     silent_since_ms: u64,
     /// When this leader received the tablet's first report.
     pub first_ms: u64,
+    /// When it received the first one with the generation of this report.
+    pub ordered_ms: u64,
+    /// When a report last showed a new write: one that was acknowledged to this primary, or by this replica.
+    pub wrote_ms: Option<u64>,
     /// Since when the tablet's mysqld has not answered, without being known to be down.
     pub not_answering_since_ms: Option<u64>,
     /// Since when the tablet's mysqld is known to be down.
@@ -70,12 +79,68 @@ pub struct TabletHealth {
     pub source_lost_since_ms: Option<u64>,
     /// Whether mysqld has reached its current source since it started. Until then it counts as still connecting.
     has_heard_source: bool,
-    /// When the tablet last reported that it had lost contact with its current source.
+    /// When the tablet last reported that it had lost contact with its current source, unless a write has come since.
     source_missed_ms: Option<u64>,
     /// Since when the agent's test writes to mysqld's disk have been failing or stalling.
     pub bad_disk_since_ms: Option<u64>,
     /// The agent's stream has ended, and no report has arrived on a new one.
     pub stream_ended: bool,
+}
+
+impl TabletHealth {
+    fn after(before: Option<&Self>, report: Report, now: Now) -> Self {
+        let now_ms = now.monotonic_ms;
+        let down = matches!(
+            report.mysqld,
+            MysqldState::Exited { .. } | MysqldState::Held { .. }
+        );
+        let answering = down || matches!(report.mysqld, MysqldState::Running);
+        let since = |is: bool, known: fn(&Self) -> Option<u64>| {
+            is.then(|| before.and_then(known).unwrap_or(now_ms))
+        };
+        let has_committed = before.is_some_and(|it| has_committed(it, &report, now));
+        // A primary that has committed since its last report was alive, so whatever is wrong with it has only just begun.
+        let ails = |is: bool, known| since(is, if has_committed { |_| None } else { known });
+        let same_source = before.filter(|before| {
+            source(&before.report) == source(&report)
+                && before.report.incarnation == report.incarnation
+        });
+        let has_heard_source = same_source.is_some_and(|before| before.has_heard_source);
+        let has_received = same_source.is_some_and(|it| has_received(&it.report, &report));
+        let aging_from_ms = now_ms + report.quiet_ms.min(QUIET_MS);
+        let same_order = before.filter(|it| it.report.generation == report.generation);
+        let same_position = before.filter(|it| received(&it.report) == received(&report));
+        let wrote_ms = (has_committed || has_received).then_some(now_ms);
+        Self {
+            executed_before: before.and_then(|it| executed_before(it, &report, now)),
+            received_ms: now_ms,
+            aging_from_ms,
+            silent_since_ms: aging_from_ms,
+            first_ms: before.map_or(now_ms, |before| before.first_ms),
+            ordered_ms: same_order.map_or(now_ms, |it| it.ordered_ms),
+            wrote_ms: wrote_ms.or(before.and_then(|it| it.wrote_ms)),
+            not_answering_since_ms: ails(!answering, |before| before.not_answering_since_ms),
+            down_since_ms: since(down, |before| before.down_since_ms),
+            deaf_since_ms: since(!receives(&report), |before| before.deaf_since_ms),
+            connected_since_ms: receives(&report).then(|| {
+                let kept = same_source.filter(|before| !may_reconnect(&before.report));
+                kept.and_then(|it| it.connected_since_ms).unwrap_or(now_ms)
+            }),
+            settled_since_ms: same_position.map_or(Some(now_ms), |it| it.settled_since_ms),
+            writes_hang_since_ms: ails(writes_hang(&report), |it| it.writes_hang_since_ms),
+            commits_wait_since_ms: ails(commits_wait(&report), |it| it.commits_wait_since_ms),
+            source_lost_since_ms: since(has_lost_source(&report), |it| it.source_lost_since_ms),
+            has_heard_source: has_heard_source || hears_source(&report),
+            source_missed_ms: if has_heard_source && misses_source(&report) && !report.starved {
+                Some(now_ms)
+            } else {
+                same_source.and_then(|it| it.source_missed_ms.filter(|_| !has_received))
+            },
+            bad_disk_since_ms: since(report.has_bad_disk(), |before| before.bad_disk_since_ms),
+            stream_ended: false,
+            report,
+        }
+    }
 }
 
 /// The result of recording a report.
@@ -121,6 +186,7 @@ pub struct Health {
     /// The start of silence for tablets that never reported: when leadership began, plus this coordinator's own pauses.
     baseline_ms: u64,
     last_tick_ms: u64,
+    lateness: Lateness,
     /// How much longer than [`ARRIVAL_MS`] the tablets get for their first report.
     crowding_ms: u64,
     /// The responding tablets, ordered by the start of their silence. Ticks use it to find those that have stopped reporting.
@@ -155,7 +221,19 @@ impl Health {
         if stood_still_ms > OWN_STALL_MS {
             self.excuse(now, stood_still_ms);
             self.last_tick_ms = now.monotonic_ms;
+        } else {
+            self.note_delay(now, stood_still_ms.saturating_sub(TICK_MS));
         }
+    }
+
+    /// Notes that this coordinator has done something this much later than it should have.
+    pub fn note_delay(&mut self, now: Now, late_ms: u64) {
+        self.lateness.note(now, late_ms);
+    }
+
+    /// Whether a tablet has been silent for longer than this coordinator's own lateness explains.
+    pub fn is_surely_silent(&self, alias: &TabletAlias, now: Now) -> bool {
+        self.silent_ms(alias, now) > SILENCE_MS + self.lateness.patience_ms(now)
     }
 
     /// Excludes a time in which this coordinator could not read reports from all tablets' silence.
@@ -231,56 +309,7 @@ impl Health {
         {
             return Heard::Late;
         }
-        let down = matches!(
-            report.mysqld,
-            MysqldState::Exited { .. } | MysqldState::Held { .. }
-        );
-        let answering = down || matches!(report.mysqld, MysqldState::Running);
-        let since = |is: bool, known: fn(&TabletHealth) -> Option<u64>| {
-            is.then(|| before.and_then(known).unwrap_or(now.monotonic_ms))
-        };
-        let same_source = before.filter(|before| {
-            source(&before.report) == source(&report)
-                && before.report.incarnation == report.incarnation
-        });
-        let has_heard_source = same_source.is_some_and(|before| before.has_heard_source);
-        let aging_from_ms = now.monotonic_ms + report.quiet_ms.min(QUIET_MS);
-        let tablet = TabletHealth {
-            executed_before: before.and_then(|it| executed_before(it, &report, now)),
-            received_ms: now.monotonic_ms,
-            aging_from_ms,
-            silent_since_ms: aging_from_ms,
-            first_ms: before.map_or(now.monotonic_ms, |before| before.first_ms),
-            not_answering_since_ms: since(!answering, |before| before.not_answering_since_ms),
-            down_since_ms: since(down, |before| before.down_since_ms),
-            deaf_since_ms: since(!receives(&report), |before| before.deaf_since_ms),
-            connected_since_ms: receives(&report).then(|| {
-                let kept = same_source.filter(|before| !may_reconnect(&before.report));
-                let known = kept.and_then(|before| before.connected_since_ms);
-                known.unwrap_or(now.monotonic_ms)
-            }),
-            settled_since_ms: since(true, |before| before.settled_since_ms)
-                .filter(|_| {
-                    before.is_some_and(|before| received(&before.report) == received(&report))
-                })
-                .or(Some(now.monotonic_ms)),
-            writes_hang_since_ms: since(writes_hang(&report), |before| before.writes_hang_since_ms),
-            commits_wait_since_ms: since(commits_wait(&report), |before| {
-                before.commits_wait_since_ms
-            }),
-            source_lost_since_ms: since(has_lost_source(&report), |before| {
-                before.source_lost_since_ms
-            }),
-            has_heard_source: has_heard_source || hears_source(&report),
-            source_missed_ms: if has_heard_source && misses_source(&report) {
-                Some(now.monotonic_ms)
-            } else {
-                same_source.and_then(|before| before.source_missed_ms)
-            },
-            bad_disk_since_ms: since(report.has_bad_disk(), |before| before.bad_disk_since_ms),
-            stream_ended: false,
-            report,
-        };
+        let tablet = TabletHealth::after(before, report, now);
         self.store(alias, tablet)
     }
 
@@ -369,6 +398,26 @@ impl Health {
         let tablet = self.tablets.get(alias)?;
         (!self.silent.contains(alias)).then(|| service(&tablet.report))
     }
+}
+
+/// Whether an open primary has finished a write since its last report. Its probe shows that even while mysqld answers no query.
+fn has_committed(before: &TabletHealth, report: &Report, now: Now) -> bool {
+    let passed_ms = now.monotonic_ms.saturating_sub(before.received_ms);
+    let Some(probe) = &report.write_probe else {
+        return false;
+    };
+    let positions = before.report.gtid.as_ref().zip(report.gtid.as_ref());
+    let began_ms = probe.failure.as_ref().map(|it| it.since_ms);
+    began_ms
+        .or(probe.success_age_ms)
+        .is_some_and(|ms| ms < passed_ms)
+        || positions.is_some_and(|(old, new)| old.executed != new.executed)
+}
+
+/// Whether a replica has acknowledged a write of its source between these reports.
+fn has_received(before: &Report, report: &Report) -> bool {
+    let positions = received(before).zip(received(report));
+    hears_source(report) && positions.is_some_and(|(old, new)| old != new)
 }
 
 fn executed_before(before: &TabletHealth, report: &Report, now: Now) -> Option<GtidSet> {

@@ -267,9 +267,11 @@ impl Link {
     }
 }
 
-/// An overloaded leader takes in only the tablets that see trouble, because a failover may be waiting for them.
+/// An overloaded leader takes in only the tablets that see trouble, because a failover may be waiting for them. Of the others,
+/// primaries go first.
 fn admit(node: &Handle, first: &Report) -> Result<(), Status> {
-    if first.is_calm() && node.is_overloaded() {
+    let quarters_max = if first.serving.is_some() { 2 } else { 1 };
+    if first.is_calm() && node.quarters_waiting() >= quarters_max {
         return Err(error::retry_after(OVERLOAD_PAUSE_MS));
     }
     Ok(())
@@ -283,7 +285,7 @@ enum AgentEvent {
 #[cfg(test)]
 pub mod tests {
     use vt_proto::{
-        epoch::Incarnation,
+        epoch::{Epoch, Incarnation},
         report::MysqldState,
         topology::{Endpoint, Tablet, TabletKind},
     };
@@ -295,8 +297,16 @@ pub mod tests {
         let (node, _inbox, _unread) = Handle::new();
         let calm = report("zone1-100", 3306);
         assert!(admit(&node, &calm).is_ok());
-        while !node.is_overloaded() {
-            node.report(calm.clone()).await;
+        let primary = Report {
+            serving: Some(Epoch(1)),
+            ..calm.clone()
+        };
+        for (quarters, is_primary_taken) in [(1, true), (2, false)] {
+            while node.quarters_waiting() < quarters {
+                node.report(calm.clone()).await;
+            }
+            assert!(admit(&node, &calm).is_err());
+            assert_eq!(admit(&node, &primary).is_ok(), is_primary_taken);
         }
         let refused = admit(&node, &calm).unwrap_err();
         assert_eq!(

@@ -69,7 +69,7 @@ fn replica_set(core: &Core, now: Now, set: &Versioned<ReplicaSet>) -> wire::Repl
     let record = &set.value;
     let serves = |primary: &TabletAlias| {
         let report = core.health().answer(primary, now);
-        report.is_some_and(|report| report.serving == Some(record.epoch))
+        report.is_some_and(|report| report.seems_to_serve(record.epoch))
     };
     let tablets = core.members().of_set(&record.name);
     let tablets = tablets.filter_map(|it| core.state().tablets.get(it));

@@ -70,7 +70,9 @@ pub(super) enum Request {
     },
     Report(Box<Report>),
     StreamEnded(TabletAlias),
-    Pulse,
+    Pulse {
+        due_ms: u64,
+    },
     Relayed(Arc<RoutingSnapshot>),
 }
 
@@ -315,9 +317,9 @@ impl Handle {
         self.requests.send(request).await.is_ok()
     }
 
-    /// Whether so many requests wait for the node that their queue is half full.
-    pub fn is_overloaded(&self) -> bool {
-        self.requests.capacity() < REQUESTS_MAX / 2
+    /// How many quarters of the node's queue are in use.
+    pub fn quarters_waiting(&self) -> usize {
+        (REQUESTS_MAX - self.requests.capacity()) * 4 / REQUESTS_MAX
     }
 
     /// Tells the node that an agent's stream has ended.
@@ -335,8 +337,13 @@ impl Handle {
 
     /// Shows the node that reports get through, until it stops. It must run on the threads that read them.
     pub async fn send_pulses(self) {
-        while self.requests.send(Request::Pulse).await.is_ok() {
-            tokio::time::sleep(Duration::from_millis(TICK_MS)).await;
+        let period = Duration::from_millis(TICK_MS);
+        loop {
+            let due_ms = Self::deadline_in(period);
+            tokio::time::sleep(period).await;
+            if self.requests.send(Request::Pulse { due_ms }).await.is_err() {
+                return;
+            }
         }
     }
 

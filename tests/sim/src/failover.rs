@@ -25,6 +25,7 @@ mod replication;
 mod sabotage;
 pub mod script;
 mod sharded;
+mod starvation;
 mod world;
 
 pub use faults::{Fault, Focus, Kind};

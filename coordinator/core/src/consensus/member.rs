@@ -269,6 +269,7 @@ impl Member {
             Input::Read { token, of_leader } => self.read(now, token, of_leader),
             Input::Report(report) => self.step(now, Event::Reported { report }),
             Input::StreamEnded(alias) => self.step(now, Event::StreamEnded { alias }),
+            Input::Late { late_ms } => self.step(now, Event::Late { late_ms }),
             Input::Overloaded { deaf_ms } => self.step(now, Event::Overloaded { deaf_ms }),
             Input::Relayed(snapshot) => self.step(now, Event::Relayed { snapshot }),
             Input::Written { sequence } => self.written(sequence),

@@ -17,7 +17,7 @@ use super::{
 use crate::{
     DISK_STALL_MS,
     failover::mass_failure::MASS_FAILURE_HOLD_MS,
-    health::{OWN_STALL_MS, SILENCE_MS},
+    health::{OWN_STALL_MS, PATIENCE_MS_MAX, SILENCE_MS},
 };
 
 /// How Vitrail responds when it has the evidence for a failure class.
@@ -247,12 +247,13 @@ pub const CLASSES: &[Class] = &[
     ),
     class!(
         "F20",
-        "a clock jumps, or a coordinator process is paused",
+        "a clock jumps, or a coordinator is paused or short of CPU time",
         "its own timer ticks are late",
         Acts,
-        "no failover decision uses the wall clock; the time for which a coordinator was paused does not count as silence of agents",
-        "{} ms",
-        OWN_STALL_MS
+        "no failover decision uses the wall clock; the time for which a coordinator was paused does not count as silence of agents, and a late one waits longer",
+        "pauses from {} ms on; up to {} ms longer",
+        OWN_STALL_MS,
+        PATIENCE_MS_MAX
     ),
     class!(
         "F21",

@@ -8,9 +8,9 @@
 
 use vt_proto::{
     audit::EvidenceName,
-    epoch::Incarnation,
+    epoch::{Generation, Incarnation},
     ids::TabletAlias,
-    report::{MysqldState, Replication, Report},
+    report::{MysqldState, Replication, Report, ThreadState},
     topology::{AuditEvent, Phase, ReplicaSet},
 };
 
@@ -80,7 +80,8 @@ pub fn death(situation: &Situation<'_>, primary: &TabletAlias) -> Option<Death> 
     }
     let silent_ms = situation.health.silent_ms(primary, situation.now);
     let hung_ms = not_answering_ms(situation, primary);
-    let why = if silent_ms > SILENCE_MS {
+    let is_silent = is_silent(situation, primary);
+    let why = if is_silent {
         format!("its agent has been silent for {silent_ms} ms")
     } else if hung_ms > UNRESPONSIVE_MS
         && !starts_anew(situation, primary)
@@ -90,13 +91,14 @@ pub fn death(situation: &Situation<'_>, primary: &TabletAlias) -> Option<Death> 
     } else {
         return None;
     };
+    if ackers_get_writes(situation, primary) {
+        return None;
+    }
     let (unheard, mut evidence) = ackers_hear_nothing(situation, primary);
     let besides = match unheard {
         true => "its ackers have lost contact with it",
         // A rolled-back switchover left the primary read-only, and its silent agent cannot reopen it: treat it as dead.
-        false if silent_ms > SILENCE_MS && was_closed(situation, primary) => {
-            "it was no longer accepting writes"
-        }
+        false if is_silent && was_closed(situation, primary) => "it was no longer accepting writes",
         false => return None,
     };
     evidence.insert(0, (format!("primary {primary}"), why.clone()));
@@ -106,6 +108,33 @@ pub fn death(situation: &Situation<'_>, primary: &TabletAlias) -> Option<Death> 
         why: format!("{why}, and {besides}"),
         evidence,
     })
+}
+
+/// Whether the primary's agent is silent, and neither this leader's lateness nor a lack of CPU time on its host explains that.
+pub fn is_silent(situation: &Situation<'_>, primary: &TabletAlias) -> bool {
+    let (health, now) = (situation.health, situation.now);
+    health.is_surely_silent(primary, now)
+        && !is_starved(
+            situation.last_report(primary),
+            health.silent_ms(primary, now),
+        )
+}
+
+/// Whether enough ackers for a commit have just acknowledged a write of the primary. Heartbeats would prove less, because a
+/// primary with a stalled disk still sends them.
+fn ackers_get_writes(situation: &Situation<'_>, primary: &TabletAlias) -> bool {
+    let has_acknowledged = |acker: &&TabletAlias| {
+        let replication = situation
+            .answer(acker)
+            .and_then(|it| it.replication.as_ref());
+        let wrote_ms = situation.health.get(acker).and_then(|it| it.wrote_ms);
+        replication.is_some_and(|it| it.hears_source() && follows(situation, primary, it))
+            && wrote_ms
+                .is_some_and(|ms| situation.now.monotonic_ms.saturating_sub(ms) <= SILENCE_MS)
+    };
+    let record = situation.record();
+    witnesses(record, primary).filter(has_acknowledged).count()
+        >= record.durability.acks().max(1) as usize
 }
 
 /// Whether a delay is excused because the host is short of CPU time. That holds for at most `EXCUSED_MS`.
@@ -255,7 +284,7 @@ pub fn ackers_hear_nothing(
                 let hears = replication.is_some_and(Replication::hears_source);
                 let misses = !hears || missed_ms.is_some();
                 let is_starved = misses && is_starved(Some(report), late_ms);
-                let is_turning = misses && is_turning(situation, primary, replication);
+                let is_turning = misses && is_turning(situation, primary, report);
                 let is_witness = !is_starved && !is_turning;
                 answering += u32::from(is_witness);
                 unheard += u32::from(misses && is_witness);
@@ -279,16 +308,22 @@ pub fn ackers_hear_nothing(
     (answering >= 1 && unheard * 2 > answering, evidence)
 }
 
-/// Whether an acker still replicates from another source than the new primary, which does not count as lost contact.
-/// When many replica sets start at once, its report may lag behind the change of source for a while.
-fn is_turning(
-    situation: &Situation<'_>,
-    primary: &TabletAlias,
-    replication: Option<&Replication>,
-) -> bool {
+fn follows(situation: &Situation<'_>, primary: &TabletAlias, replication: &Replication) -> bool {
     let tablet = situation.state.tablets.get(primary);
-    let follows = replication.map(|it| &it.source) == tablet.map(|it| &it.value.mysql);
-    !follows && situation.phase_age_ms() <= EXCUSED_MS
+    tablet.is_some_and(|it| it.value.mysql == replication.source)
+}
+
+/// Whether an acker does not try to reach the primary yet, which is no lost contact. An overloaded leader may need long to
+/// tell it, so its time to obey counts only from when it has the order.
+fn is_turning(situation: &Situation<'_>, primary: &TabletAlias, acker: &Report) -> bool {
+    let replication = acker.replication.as_ref();
+    let following = replication.filter(|it| follows(situation, primary, it));
+    if acker.generation < Generation(situation.set.revision.0) {
+        return following.is_none_or(|it| it.io == ThreadState::Off);
+    }
+    let health = situation.health.get(&acker.tablet.alias);
+    let ordered_ms = health.map_or(0, |it| it.ordered_ms).max(situation.since_ms);
+    following.is_none() && situation.now.monotonic_ms.saturating_sub(ordered_ms) <= EXCUSED_MS
 }
 
 /// The ackers whose reports about the primary count. Those that are leaving or locked out are not connected to it.

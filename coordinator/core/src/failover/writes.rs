@@ -58,6 +58,10 @@ pub fn death(situation: &Situation<'_>, primary: &TabletAlias) -> Option<Death> 
     if hanging_ms <= HANGING_MS || !(is_full || disk_ms.is_some_and(|ms| ms > HANGING_MS)) {
         return None;
     }
+    // An agent that gets no CPU time finds both of its probes late.
+    if !is_full && is_starved(Some(&health.report), hanging_ms) {
+        return None;
+    }
     healthy_acker(situation, primary)?;
     let disk = disk_words(&health.report);
     let why = format!("its writes hang, and {disk}");

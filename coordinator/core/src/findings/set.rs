@@ -36,7 +36,7 @@ impl<'a> ClusterView<'a> {
             return matches!(set.phase, Phase::Switching { .. });
         };
         match self.report(primary) {
-            Some(report) => report.serving == Some(set.epoch),
+            Some(report) => report.seems_to_serve(set.epoch),
             None => self.silent_ms(primary).is_none() || self.acknowledging(set).next().is_some(),
         }
     }

@@ -193,12 +193,67 @@ fn failovers_wait_when_many_primaries_go_silent_as_the_leader_may_be_at_fault() 
     assert!(matches!(stage.set(1).phase, Phase::Revoking { .. }));
 }
 
+fn ackers_hear(stage: &mut Stage, age_ms: u64) {
+    for acker in [1, 2] {
+        stage.replication(acker).heartbeat_age_ms = Some(age_ms);
+    }
+}
+
+#[test]
+fn a_write_that_ackers_have_received_since_they_missed_the_primary_shows_that_it_lives() {
+    let mut stage = Stage::stable(1);
+    ackers_hear(&mut stage, 1_500);
+    stage.pass(400, &[]);
+    ackers_hear(&mut stage, 100);
+    for acker in [1, 2] {
+        stage.position(acker, "A:1", "A:1");
+    }
+    stage.pass(3_000, &[0]);
+    assert_eq!(stage.set(0).phase, Phase::Stable);
+}
+
+#[test]
+fn a_late_leader_and_a_starved_host_get_more_time_but_not_for_ever() {
+    for (late_ms, is_starved, seconds) in [
+        (0, false, 1),
+        (400, false, 3),
+        (9_000, false, 5),
+        (0, true, 10),
+    ] {
+        let mut stage = Stage::stable(1);
+        stage.report(0).starved = is_starved;
+        stage.reports(0);
+        ackers_hear(&mut stage, 1_500);
+        for _ in 0..seconds {
+            stage.step(Event::Late { late_ms });
+            stage.pass(1_000, &[0]);
+            assert_eq!(stage.set(0).phase, Phase::Stable, "{late_ms}");
+        }
+        stage.pass(200, &[0]);
+        assert_eq!(stage.set(0).epoch, Epoch(2), "{late_ms}");
+    }
+}
+
+#[test]
+fn a_primary_that_is_too_busy_for_a_query_is_still_shown_as_the_primary() {
+    let mut stage = Stage::stable(1);
+    super::writes::say(&mut stage, 0, (None, vt_proto::report::DiskState::Good));
+    let report = stage.report(0);
+    (report.mysqld, report.serving) = (MysqldState::Unresponsive { since_ms: 1_100 }, None);
+    assert!(report.seems_to_serve(Epoch(1)) && !report.seems_to_serve(Epoch(2)));
+}
+
 /// When many replica sets start at once, an acker's newest report may predate its order to replicate.
 #[test]
 fn a_replica_that_has_not_started_replicating_is_no_evidence_that_the_primary_is_dead() {
     let mut stage = Stage::stable(1);
     for acker in [1, 2] {
         stage.report(acker).replication = None;
+    }
+    stage.pass(30_000, &[0]);
+    assert_eq!(stage.set(0).phase, Phase::Stable, "they have no order yet");
+    for acker in [1, 2] {
+        stage.report(acker).generation = stage.core.desired(&alias(acker)).unwrap().generation;
     }
     stage.pass(5_000, &[0]);
     assert_eq!(stage.set(0).phase, Phase::Stable);

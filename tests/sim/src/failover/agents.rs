@@ -76,8 +76,7 @@ impl World {
         if !self.agent_lives(host, life) {
             return;
         }
-        if self.hosts[host].is_paused(self.now_ms) {
-            let resume_ms = self.hosts[host].paused_until_ms;
+        if let Some(resume_ms) = self.hosts[host].agent_waits_until(self.now_ms) {
             self.at(resume_ms, SimEvent::AgentTurn { host, life });
             return;
         }
@@ -234,8 +233,7 @@ impl World {
         connection: u64,
         desired: Desired,
     ) {
-        if self.hosts[host].is_paused(self.now_ms) {
-            let resume_ms = self.hosts[host].paused_until_ms;
+        if let Some(resume_ms) = self.hosts[host].agent_waits_until(self.now_ms) {
             let desired = Box::new(desired);
             self.at(
                 resume_ms,
@@ -331,8 +329,7 @@ impl World {
         promised: Epoch,
         incarnation: Incarnation,
     ) {
-        if self.hosts[host].is_paused(self.now_ms) {
-            let resume_ms = self.hosts[host].paused_until_ms;
+        if let Some(resume_ms) = self.hosts[host].agent_waits_until(self.now_ms) {
             self.at(
                 resume_ms,
                 SimEvent::ActionDone {
@@ -584,7 +581,7 @@ fn is_news(last: &Report, report: &Report) -> bool {
             report.revoked,
             report.fenced,
             report.demoted,
-            report.serving,
+            (report.serving, report.starved),
             report.blocked.clone(),
             (report.silent, report.confirmed, report.locked_out),
             report.disk_probe.as_ref().map(|probe| probe.state),

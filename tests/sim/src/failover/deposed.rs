@@ -2,7 +2,10 @@
 
 use vt_proto::{report::WriteCause, topology::Phase};
 
-use super::world::{World, node};
+use super::{
+    faults::Focus,
+    world::{World, node},
+};
 use crate::check::Violation;
 
 impl World {
@@ -19,6 +22,7 @@ impl World {
         };
         if let Some(primary) = set.value.primary.as_ref().and_then(|it| self.host_of(it))
             && set.value.phase == Phase::Stable
+            && self.focus != Focus::Starvation
             && self.deposed.is_silent_since_read_only(primary, now_ms)
         {
             self.deposed.impaired(primary, now_ms);
@@ -66,6 +70,10 @@ impl World {
 
     fn is_well(&self, host: usize) -> bool {
         let state = &self.hosts[host];
+        // Starvation excuses nothing, whatever its symptoms.
+        if self.focus == Focus::Starvation {
+            return state.is_working(self.now_ms) && !state.troubles.has_bad_disk();
+        }
         let node = node(host);
         let uplink = state.agent.as_ref().and_then(|agent| agent.uplink);
         let uplink = uplink.map(|(member, _)| member);

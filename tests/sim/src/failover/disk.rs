@@ -1,12 +1,13 @@
 //! Simulates a full or stalled disk and an overloaded mysqld: reads and heartbeats continue, but commits do not.
 
-use vt_agent_core::Action;
+use vt_agent_core::{Action, Observed};
 use vt_proto::report::{DiskProbe, DiskState, ThreadState, WriteCause, WriteFailure, WriteProbe};
 
 use super::{
     faults::{Fault, Focus, Kind},
     host::Host,
     mysqld::What,
+    starvation::REPLACED_WITHIN_MS,
     world::{SimEvent, World, host_at},
 };
 use crate::random::Random;
@@ -85,6 +86,24 @@ impl Host {
                 detail: String::new(),
             }),
         })
+    }
+
+    /// An agent that was stopped finds its probes overdue, until it has read their results.
+    pub fn wake_agent(&mut self, observed: &mut Observed, now_ms: u64) {
+        let stopped_ms = self.agent_stop.take().map_or(0, |it| now_ms - it.0);
+        if stopped_ms <= PROBE_LIMIT_MS {
+            return;
+        }
+        if let Some(probe) = &mut observed.disk_probe {
+            probe.state = DiskState::Stalled;
+        }
+        if let Some(probe) = &mut observed.write_probe {
+            probe.failure.get_or_insert(WriteFailure {
+                since_ms: stopped_ms,
+                cause: WriteCause::Unknown,
+                detail: String::new(),
+            });
+        }
     }
 
     /// Whether a commit has waited for acknowledgements longer than the probe timeout. That includes an epoch's first
@@ -200,9 +219,11 @@ impl World {
         troubles.block_since_ms = now_ms + offset_ms / 2;
         troubles.row_since_ms = now_ms + offset_ms;
         self.note(|| format!("tablet {host}: suffers from {kind:?}"));
-        if self.focus == Focus::Disks && primary == Some(host) && self.can_go_on_without(host) {
+        let is_timed = matches!(self.focus, Focus::Disks | Focus::Starvation);
+        if is_timed && primary == Some(host) && self.can_go_on_without(host) {
             let since_ms = now_ms;
             let within_ms = match self.network.quality.lost_percent {
+                _ if self.focus == Focus::Starvation => REPLACED_WITHIN_MS,
                 0 => WRITES_GO_ON_MS,
                 _ => WRITES_GO_ON_MS + ORDERS_LOST_MS,
             };

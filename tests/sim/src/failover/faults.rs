@@ -2,7 +2,7 @@
 //! them.
 
 use super::FAULTS_END_MS;
-use super::cell_faults;
+use super::{cell_faults, starvation};
 use crate::random::Random;
 
 /// A kind of fault, with its target.
@@ -123,6 +123,14 @@ pub enum Kind {
     Starve {
         host: usize,
     },
+    /// Only the agent is stopped.
+    StopAgent {
+        host: usize,
+    },
+    /// The leading coordinator gets its turns late, and its messages later still.
+    StarveLeader,
+    /// The host of the serving primary stops.
+    LosePrimary,
     /// Replication between tablets is delayed by seconds, like a huge transaction on a slow link.
     SlowLinks,
     /// The mysqld of a host (`None`: of the primary) is overloaded.
@@ -178,6 +186,8 @@ pub enum Focus {
     Reinstallation,
     /// Hosts and links that are slow, and nothing else: no primary may be deposed.
     Slow,
+    /// See `starvation`.
+    Starvation,
     /// Clients whose locks block every applier, and primaries that die or hand over meanwhile.
     Readers,
     /// The tablets are in three cells, which are cut off, lose power, or are drained or excluded.
@@ -208,7 +218,9 @@ impl Focus {
             Focus::Strangers => &[0, 2, 7, 14, 16],
             // No power loss: with a reinstalled host too, both copies of an acknowledged write could be lost.
             Focus::Reinstallation => &[0, 1, 6, 7, 9, 16],
-            Focus::Sleep | Focus::Disks | Focus::Saturation | Focus::Slow => &[],
+            Focus::Sleep | Focus::Disks | Focus::Saturation | Focus::Slow | Focus::Starvation => {
+                &[]
+            }
         };
         (0..KINDS)
             .map(|kind| u64::from(kinds.contains(&kind)))
@@ -272,6 +284,11 @@ pub fn beside(seed: u64, focus: Focus, hosts: usize, members: usize) -> Vec<Faul
     faults.extend(strangers(&mut random("strangers"), focus, hosts));
     faults.extend(reinstallation(&mut random("reinstallation"), focus, hosts));
     faults.extend(slowness(&mut random("slowness"), focus, hosts));
+    faults.extend(starvation::schedule(
+        &mut random("starvation"),
+        focus,
+        hosts,
+    ));
     faults.extend(readers(&mut random("readers"), focus));
     faults.extend(cell_faults::cells(&mut random("cells"), focus, hosts));
     faults.extend(cell_faults::regions(&mut random("regions"), focus, hosts));

@@ -6,6 +6,7 @@ use vt_proto::topology::Phase;
 
 use super::{
     coordinators::MEMBERS,
+    network::TURN_MS_MAX,
     sabotage::Sabotage,
     world::{SimEvent, World, host_at, node},
 };
@@ -34,11 +35,12 @@ impl World {
             self.step(member, Event::LeadershipLost);
         }
         self.step(member, Event::Tick);
-        let jitter_ms = self.random.between(0, 10);
-        self.after(
-            TICK_MS - jitter_ms,
-            SimEvent::CoordinatorTurn { member, life },
-        );
+        let wait_ms = if self.network.is_starved(member, self.now_ms) {
+            self.random.between(TURN_MS_MAX / 2, TURN_MS_MAX)
+        } else {
+            TICK_MS - self.random.between(0, 10)
+        };
+        self.after(wait_ms, SimEvent::CoordinatorTurn { member, life });
     }
 
     /// Runs one step of a member's core, and handles its effects.

@@ -22,6 +22,9 @@ use super::{
 };
 use vt_proto::report::DiskState;
 
+/// An agent reports its host as short of CPU time for this long afterwards.
+const STARVED_LASTS_MS: u64 = 2_000;
+
 /// The connected semi-sync ackers, as a mysqld sees them.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Ackers {
@@ -85,6 +88,8 @@ pub struct Host {
     pub paused_until_ms: u64,
     /// The host is starved of CPU until this time.
     pub slow_until_ms: u64,
+    /// From when until when the agent is stopped.
+    pub agent_stop: Option<(u64, u64)>,
     /// While true the applier makes no progress.
     pub applier_stalled: bool,
     /// What the agent has seen of mysqld's locks.
@@ -96,6 +101,12 @@ pub struct Host {
 }
 
 impl Host {
+    pub(super) fn hang_mysqld(&mut self, since_ms: u64) {
+        if self.life == Life::Up {
+            self.life = Life::Hung { since_ms };
+        }
+    }
+
     pub(super) fn wake_mysqld(&mut self) {
         if matches!(self.life, Life::Hung { .. }) {
             self.life = Life::Up;
@@ -123,6 +134,7 @@ impl Host {
             connections: 0,
             paused_until_ms: 0,
             slow_until_ms: 0,
+            agent_stop: None,
             applier_stalled: false,
             lock_watch: LockWatch::default(),
             troubles: HostFaults::none(!index.is_multiple_of(2)),
@@ -133,6 +145,12 @@ impl Host {
 
     pub fn is_paused(&self, now_ms: u64) -> bool {
         now_ms < self.paused_until_ms
+    }
+
+    /// When the agent runs again, if it does not now.
+    pub fn agent_waits_until(&self, now_ms: u64) -> Option<u64> {
+        let stopped_ms = self.agent_stop.map_or(0, |(_, until_ms)| until_ms);
+        Some(self.paused_until_ms.max(stopped_ms)).filter(|it| *it > now_ms)
     }
 
     /// Whether the host is starved of CPU.
@@ -232,7 +250,7 @@ impl Host {
             stop_asked: false,
             users: Default::default(),
             not_copied: Default::default(),
-            starved: self.is_slow(now_ms),
+            starved: self.is_slow(now_ms.saturating_sub(STARVED_LASTS_MS)),
             has_undone_rename: false,
             // The model has no tables, and counts this wait as a part of the start.
             has_loaded_foreign_keys: true,
@@ -294,6 +312,7 @@ impl Host {
     ) -> Option<(Option<Action>, Report)> {
         self.look_at_waiters(now_ms);
         let mut observed = self.observe(now_ms, ackers);
+        self.wake_agent(&mut observed, now_ms);
         if sabotage != Some(Sabotage::SpareReaders) {
             self.end_readers(&observed, now_ms);
         }

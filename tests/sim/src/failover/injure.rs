@@ -16,6 +16,7 @@ use super::{
     network::Node,
     sabotage::Sabotage,
     sharded,
+    starvation::REPLACED_WITHIN_MS,
     world::{SimEvent, World, cell_name, node},
 };
 use crate::check::acked_writes::STRANGERS;
@@ -67,14 +68,7 @@ impl World {
                 let host = &mut self.hosts[*host];
                 host.paused_until_ms = host.paused_until_ms.max(until_ms);
             }
-            Kind::HangMysqld { host } => {
-                let host = &mut self.hosts[*host];
-                if host.life == Life::Up {
-                    host.life = Life::Hung {
-                        since_ms: self.now_ms,
-                    };
-                }
-            }
+            Kind::HangMysqld { host } => self.hosts[*host].hang_mysqld(self.now_ms),
             Kind::StallApplier { host } => self.hosts[*host].applier_stalled = true,
             Kind::IdleReaders => {
                 for host in self.hosts.iter_mut().filter(|it| it.life == Life::Up) {
@@ -82,6 +76,11 @@ impl World {
                 }
             }
             Kind::Starve { host } => self.hosts[*host].slow_until_ms = until_ms,
+            Kind::StopAgent { host } => {
+                self.hosts[*host].agent_stop = Some((self.now_ms, until_ms))
+            }
+            Kind::StarveLeader => self.network.starved = self.log.leader.map(|it| (it, until_ms)),
+            Kind::LosePrimary => lose_primary(self, until_ms),
             Kind::SlowLinks => self.network.slow_until_ms = until_ms,
             Kind::BreakData { host } => {
                 if self.serving_primary() != Some(*host) {
@@ -394,6 +393,17 @@ impl World {
             self.after(300, SimEvent::AgentStart { host });
         }
     }
+}
+
+fn lose_primary(world: &mut World, until_ms: u64) {
+    let Some(host) = world.serving_primary() else {
+        return;
+    };
+    if world.can_go_on_without(host) {
+        let since_ms = world.now_ms;
+        world.after(REPLACED_WITHIN_MS, SimEvent::WritesGoOn { host, since_ms });
+    }
+    world.hosts[host].paused_until_ms = until_ms;
 }
 
 fn change_cell(world: &mut World, cell: usize, request: &intent::cells::Request) {

@@ -4,6 +4,11 @@ use std::collections::BTreeMap;
 
 use crate::random::Random;
 
+/// The longest time between two turns of a starved coordinator. It is too short to count as a pause.
+pub const TURN_MS_MAX: u64 = 290;
+/// A message needs several turns to get through such a coordinator.
+const MESSAGE_DELAY_MS_MAX: u64 = 4 * TURN_MS_MAX;
+
 /// A host's number on the simulated network: the coordinators come first, then the tablets' hosts.
 pub type Node = usize;
 
@@ -26,6 +31,8 @@ pub struct Network {
     pub quality: LinkQuality,
     /// Large transactions are delayed until this time.
     pub slow_until_ms: u64,
+    /// A coordinator that is short of CPU time, and until when.
+    pub starved: Option<(Node, u64)>,
     cuts: BTreeMap<(Node, Node), u32>,
     /// The arrival time of each directed stream's last message. The next one does not arrive earlier.
     last_arrival: BTreeMap<(Node, Node), u64>,
@@ -55,10 +62,15 @@ impl Network {
             random,
             quality,
             slow_until_ms: 0,
+            starved: None,
             cuts: BTreeMap::new(),
             last_arrival: BTreeMap::new(),
             last_connection_arrival: BTreeMap::new(),
         }
+    }
+
+    pub fn is_starved(&self, node: Node, now_ms: u64) -> bool {
+        self.starved.is_some_and(|it| it.0 == node && now_ms < it.1)
     }
 
     /// Whether messages pass from one node to the other.
@@ -131,9 +143,12 @@ impl Network {
 
     /// The arrival times of a stream's message: normally after earlier ones, but sometimes reordered or duplicated.
     pub fn stream_arrivals(&mut self, now_ms: u64, from: Node, to: Node) -> Vec<u64> {
-        let Some(at_ms) = self.arrival(now_ms, from, to) else {
+        let Some(mut at_ms) = self.arrival(now_ms, from, to) else {
             return Vec::new();
         };
+        if self.is_starved(from, now_ms) || self.is_starved(to, now_ms) {
+            at_ms += self.random.between(0, MESSAGE_DELAY_MS_MAX);
+        }
         if self.random.chance(self.quality.reordered_percent) {
             return vec![at_ms];
         }

@@ -48,7 +48,8 @@ impl World {
         let source = host_at(&replication.source);
         let reachable = self.network.connected(node(host), node(source));
         let refuses = reachable && !self.hosts[source].has_process();
-        let answers = reachable && self.hosts[source].is_working(self.now_ms);
+        let sends = self.hosts[source].waits_since_ms(self.now_ms).is_none();
+        let answers = reachable && sends && self.hosts[source].is_working(self.now_ms);
         let late = self.now_ms.saturating_sub(heard_ms) > NET_TIMEOUT_MS;
         match io {
             ThreadState::Off => {}

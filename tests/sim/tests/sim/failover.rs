@@ -114,6 +114,16 @@ fn slow_hosts_and_links_cause_no_failover() {
     SEEDS.hold(1, with(Focus::Slow));
 }
 
+#[test]
+fn starvation_causes_no_failover_and_prevents_none() {
+    SEEDS.hold(1, |seed| Plan {
+        quiet: seed % 3 == 0,
+        ..with(Focus::Starvation)(seed)
+    });
+    let moved = seen(Focus::Starvation, |seen| seen.moved);
+    assert!(moved >= 3, "{moved} primaries had to be replaced");
+}
+
 /// A lost host is removed from the ackers whether or not its mysqld is alive, and all the usual checks pass.
 #[test]
 fn an_unreachable_host_is_barred_from_replicating_and_removed_from_the_semi_sync_replicas() {

@@ -43,6 +43,10 @@ pub enum Input {
     },
     Report(Box<Report>),
     StreamEnded(TabletAlias),
+    /// See [`crate::event::Event::Late`].
+    Late {
+        late_ms: u64,
+    },
     /// See [`crate::event::Event::Overloaded`].
     Overloaded {
         deaf_ms: u64,

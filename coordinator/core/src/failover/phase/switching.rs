@@ -12,7 +12,7 @@ use vt_proto::{
 use crate::failover::{
     Situation, Verdict,
     candidate::{ackers_after_switchover, position, writer_to_be},
-    evidence::{Death, death},
+    evidence::{Death, death, is_silent},
     history::longer_history,
     placement::region_of,
     revoke::answer_death,
@@ -110,6 +110,9 @@ fn could_not_hand_over(
 ) -> Option<Death> {
     if situation.answer(primary).is_some() {
         return writes::could_not_hand_over(situation, primary, why);
+    }
+    if !is_silent(situation, primary) {
+        return None;
     }
     let silent_ms = situation.health.silent_ms(primary, situation.now);
     let why = format!("its agent has been silent for {silent_ms} ms during a switchover");
