@@ -1,9 +1,11 @@
 """Too many slow statements or transactions, without any rule."""
 
 import itertools
+import random
 import time
 from concurrent.futures import ThreadPoolExecutor
 
+import pymysql
 from movement.cluster import SECOND, USER, frozen, kill
 from movement.expect import contains, equal, expect, fails, until
 from movement.session import Session
@@ -110,6 +112,27 @@ def transactions_that_pause_leave_room_for_others(stage: Stage) -> None:
     shop = Shop(stage)
     has_progressed(shop.flood("transactions that pause", pause_after("BEGIN", "SELECT amount FROM stock WHERE id = 1")), HELD_BACK, NO_CONNECTION)
     has_progressed(shop.flood("the same without autocommit", pause_after("SET autocommit = 0", "SELECT amount FROM stock")), HELD_BACK, NO_CONNECTION)
+
+
+@scenario(26)
+def no_way_of_retrying_escapes_the_protection(stage: Stage) -> None:
+    shop, lock = Shop(stage), "SELECT amount FROM stock WHERE id = 1 FOR SHARE"
+
+    def step(session: Session, number: int) -> None:
+        session.run(*["SET TRANSACTION ISOLATION LEVEL READ COMMITTED"] * (number % 10 == 0), "BEGIN")
+        try:
+            session.run(lock)
+        except pymysql.MySQLError:
+            if number % 2:
+                raise
+            # The same transaction goes on, also after a statement that says nothing of what follows.
+            session.run(*random.choice(([], ["SELECT 1"], ["SET @again = 1"])), lock)
+        time.sleep(7)
+        session.run("COMMIT")
+
+    # The first ones are refused after 5 s. 1568 is for an isolation level in a transaction that was left open.
+    outcome = shop.flood("retries after a refusal", step, meanwhile=lambda: time.sleep(18))
+    has_progressed(outcome, HELD_BACK, NO_CONNECTION, 1568)
 
 
 @scenario(8, 14)

@@ -26,6 +26,18 @@ STEADY_PAUSE = 0.005
 RETRY_PAUSE = 1.0
 # The codes with which the client library reports a lost connection.
 LOST = (0, 2003, 2006, 2013)
+# What applications do after an error, before their next round.
+Recovery = Callable[[Session], object]
+RECOVERIES: dict[str, Recovery] = {
+    "roll back": lambda it: it.run("ROLLBACK"),
+    "begin anew": lambda _: None,
+    "commit": lambda it: it.run("COMMIT"),
+    "reconnect": lambda it: it.connection.close(),
+    "switch autocommit": lambda it: it.run(f"SET autocommit = {random.randrange(2)}"),
+    "ping": lambda it: it.connection.ping(reconnect=False),
+    "send a cheap statement": lambda it: it.run("SELECT 1"),
+    "read as everyone does": lambda it: point_read(it, 0),
+}
 
 
 @dataclass
@@ -42,7 +54,7 @@ class Outcome:
 
 
 class Clients:
-    """Each repeats its step until `stop`. They are spread over the addresses, and have all logged in before `start`."""
+    """Each repeats its step until `stop`, and draws what it does after an error. They are spread over the addresses, and have all logged in before `start`."""
 
     def __init__(self, addresses: list[Address], count: int, step: Step, pause: float = 0) -> None:
         self.pipe, theirs = multiprocessing.Pipe()
@@ -89,7 +101,7 @@ def serve(pipe: Connection, addresses: list[Address], count: int, step: Step, pa
                 outcome.messages[code] = str(error)
                 with suppress(pymysql.MySQLError):
                     if session and code not in LOST:
-                        session.run("ROLLBACK")
+                        random.choice(list(RECOVERIES.values()))(session)
                 session = session if session and session.connection.open else None
                 stopped.wait(RETRY_PAUSE * random.uniform(0.5, 1.5))
             else:

@@ -237,7 +237,7 @@ impl Pool {
         }
         connection.share = None;
         if let Some(seat) = &connection.seat {
-            seat.set(None);
+            seat.leave();
         }
         connection.channel.rest();
         connection.last_used = now;

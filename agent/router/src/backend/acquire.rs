@@ -160,7 +160,7 @@ pub(super) fn is_held_back(state: &State) -> bool {
         .and_then(|it| it.place.bucket.limit.usage.as_ref());
     // Others may be waiting for the locks of such a session.
     usage.is_some_and(|it| it.holds_back(&state.work))
-        && !state.is_in_transaction()
+        && (!state.is_in_transaction() || state.work.began_unnamed())
         && !state.pins.has_table_locks
         && state.pins.locks.is_empty()
 }

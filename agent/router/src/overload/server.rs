@@ -54,6 +54,7 @@ pub struct Sample {
 pub struct Verdict {
     /// The classes whose ended statements the thread must count.
     pub watched: Vec<Class>,
+    pub has_slow: bool,
     /// The classes that must wait for the gate.
     pub confined: Vec<Class>,
     /// The class whose queries must be stopped, and how many of them may go on.
@@ -131,6 +132,7 @@ impl Server {
         let heaviest = state.heaviest().filter(|_| state.pressure.must_stop);
         Verdict {
             watched: state.classes.keys().copied().collect(),
+            has_slow: state.slow().next().is_some(),
             confined: state
                 .slow()
                 .filter(|_| limit.is_some())

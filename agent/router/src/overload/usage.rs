@@ -12,12 +12,31 @@ use super::work::{Ended, Work};
 
 /// The user of one connection, from the moment at which the pool begins to open it.
 #[derive(Debug, Default)]
-pub struct Seat(RefCell<Option<Rc<Work>>>);
+pub struct Seat {
+    work: RefCell<Option<Rc<Work>>>,
+    /// For whom the connection was taken from the pool's reserve. A session may go on to other work with it.
+    reserved: Cell<Option<Claim>>,
+}
+
+/// A class, or `None` for all transactions that have only begun.
+type Claim = Option<Class>;
+
+fn claim_of(work: &Work) -> Claim {
+    work.class().filter(|_| !work.has_only_begun())
+}
 
 impl Seat {
     #[inline]
-    pub fn set(&self, work: Option<&Rc<Work>>) {
-        *self.0.borrow_mut() = work.cloned();
+    pub fn take(&self, work: &Rc<Work>, is_of_reserve: bool) {
+        *self.work.borrow_mut() = Some(Rc::clone(work));
+        self.reserved
+            .set((is_of_reserve && work.class().is_some()).then(|| claim_of(work)));
+    }
+
+    #[inline]
+    pub fn leave(&self) {
+        *self.work.borrow_mut() = None;
+        self.reserved.set(None);
     }
 }
 
@@ -30,6 +49,17 @@ pub struct Usage {
     queued: RefCell<BTreeMap<Class, usize>>,
     confined: RefCell<Vec<Class>>,
     has_confined: Cell<bool>,
+    has_slow: Cell<bool>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Share {
+    Small,
+    /// Enough for transactions while a class is slow. Its clients may come back with another first statement after they were
+    /// refused, and nothing could stop them afterwards.
+    Enough,
+    /// It must wait until the pool has more than its reserve.
+    Large,
 }
 
 /// Counts a statement as waiting for the pool, until it is dropped.
@@ -55,6 +85,7 @@ impl Usage {
             queued: RefCell::default(),
             confined: RefCell::default(),
             has_confined: Cell::new(false),
+            has_slow: Cell::new(false),
         }
     }
 
@@ -88,17 +119,35 @@ impl Usage {
             && !work.has_pass(&self.server.gate)
     }
 
-    /// The connections of a class. Transactions that have only begun count for every class of transactions.
+    /// How much of a pool of this size the work's class has.
     #[must_use]
-    pub fn held_by(&self, class: Class) -> usize {
-        let is_of_class = |work: &Rc<Work>| {
-            work.class() == Some(class) || class.is_transaction && work.has_only_begun()
+    pub fn share_of(&self, work: &Work, pool_size: usize) -> Share {
+        let Some(class) = work.class() else {
+            return Share::Small;
         };
-        let seats = self.seats.borrow();
-        let taken = seats.iter().filter_map(Weak::upgrade);
-        taken
-            .filter(|it| it.0.borrow().as_ref().is_some_and(is_of_class))
-            .count()
+        let (seats, has_slow) = (self.seats.borrow(), self.has_slow.get());
+        let count = |is: &dyn Fn(&Seat) -> bool| {
+            seats
+                .iter()
+                .filter_map(Weak::upgrade)
+                .filter(|it| is(it))
+                .count()
+        };
+        // Until a class is known to be slow, transactions that have only begun count for every class of transactions.
+        let is_of_class = |it: &Rc<Work>| {
+            it.class() == Some(class) || class.is_transaction && it.has_only_begun() && !has_slow
+        };
+        let claim = Some(claim_of(work));
+        let has_enough = || count(&|it| it.reserved.get() == claim) >= pool_size.div_ceil(64);
+        if count(&|it| it.work.borrow().as_ref().is_some_and(is_of_class)) >= pool_size / 4 {
+            Share::Large
+        } else if has_slow && class.is_transaction && has_enough() {
+            Share::Enough
+        } else if work.has_only_begun() && has_enough() {
+            Share::Large
+        } else {
+            Share::Small
+        }
     }
 
     /// The work of each connection that is in use for a statement or a transaction.
@@ -108,7 +157,7 @@ impl Usage {
         seats.retain(|it| it.strong_count() > 0);
         let works = seats
             .iter()
-            .filter_map(|it| it.upgrade()?.0.borrow().clone());
+            .filter_map(|it| it.upgrade()?.work.borrow().clone());
         works.filter_map(|it| Some((it.class()?, it))).collect()
     }
 
@@ -129,6 +178,7 @@ impl Usage {
     /// Returns whether a class has been confined that was not before.
     pub fn follow(&self, verdict: &Verdict) -> bool {
         self.ended.watch(&verdict.watched);
+        self.has_slow.set(verdict.has_slow);
         self.has_confined.set(!verdict.confined.is_empty());
         let before = self.confined.replace(verdict.confined.clone());
         verdict.confined.iter().any(|it| !before.contains(it))

@@ -1,5 +1,5 @@
 //! A session's running statement or, inside a transaction, the whole transaction. That belongs to the class of its first
-//! statement after BEGIN, and includes the time in which the client does nothing.
+//! statement after BEGIN and settings, and includes the time in which the client does nothing.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -26,6 +26,8 @@ pub enum Sort {
     /// A rule can only refuse it: DDL, which must not stop between two shards, and a write that would go on with the
     /// result of an interrupted SLEEP().
     Unstoppable,
+    /// SET TRANSACTION, which keeps its connection for the next transaction.
+    Prelude,
     /// No rule applies to the following ones.
     Begin,
     /// COMMIT and ROLLBACK.
@@ -74,11 +76,15 @@ pub struct Work {
     class: Cell<Option<Class>>,
     /// The class is not that of a BEGIN.
     is_named: Cell<bool>,
+    /// The transaction had a connection before it had a class.
+    began_unnamed: Cell<bool>,
     /// The running statement, while it may still be stopped.
     statement: Cell<Option<(StatementId, Sort)>>,
     is_ending: Cell<bool>,
     /// The counter of the server that gave the work its first connection.
-    admitted: RefCell<Option<Rc<Ended>>>,
+    counter: RefCell<Option<Rc<Ended>>>,
+    /// It has had a connection and a class, so it may hold locks.
+    is_admitted: Cell<bool>,
     /// What only slow work, or work under a rule, needs.
     rare: RefCell<Option<Box<Rare>>>,
 }
@@ -107,9 +113,11 @@ impl Work {
             process,
             class: Cell::new(None),
             is_named: Cell::new(false),
+            began_unnamed: Cell::new(false),
             statement: Cell::new(None),
             is_ending: Cell::new(false),
-            admitted: RefCell::default(),
+            counter: RefCell::default(),
+            is_admitted: Cell::new(false),
             rare: RefCell::default(),
         }
     }
@@ -117,15 +125,17 @@ impl Work {
     /// `is_transaction`: the statement runs in a transaction, or will begin one.
     #[inline]
     pub fn begin_statement(&self, digest: DigestId, sort: Sort, is_transaction: bool) {
+        // A BEGIN commits the transaction before it.
+        let is_ending = sort == Sort::End || sort == Sort::Begin && self.is_named.get();
         if !self.is_named.get() && (sort != Sort::Setting || is_transaction) {
-            let is_transaction = is_transaction || sort == Sort::Begin;
+            let opens = matches!(sort, Sort::Begin | Sort::Prelude);
             self.class.set(Some(Class {
                 digest,
-                is_transaction,
+                is_transaction: is_transaction || opens,
             }));
-            self.is_named.set(sort != Sort::Begin);
+            self.is_named.set(!opens && sort != Sort::Setting);
         }
-        self.is_ending.set(sort == Sort::End);
+        self.is_ending.set(is_ending);
         self.statement.set(Some((digest.statement, sort)));
     }
 
@@ -136,6 +146,7 @@ impl Work {
         let was_stopped = self.rare.borrow().is_some() && self.end_rare_statement();
         if self.is_ending.take() || !is_in_transaction {
             self.end();
+            self.began_unnamed.set(is_in_transaction);
         }
         was_stopped
     }
@@ -143,7 +154,7 @@ impl Work {
     /// A statement whose client has left says nothing of how long its class takes, so it does not count as ended.
     #[cold]
     pub fn cut_short(&self) {
-        self.admitted.take();
+        self.counter.take();
     }
 
     #[cold]
@@ -160,19 +171,25 @@ impl Work {
     pub fn end(&self) {
         let class = self.class.take();
         self.is_named.set(false);
-        if let Some(ended) = self.admitted.take() {
+        self.began_unnamed.set(false);
+        self.is_admitted.set(false);
+        if let Some(ended) = self.counter.take() {
             ended.count(class);
         }
         drop(self.rare.take());
     }
 
-    /// Notes that the work has a connection.
+    /// Notes that the work has a connection. One that has only begun holds no locks, so its first statement may still wait.
     #[inline]
     pub fn admit(&self, server: &Rc<Ended>) {
         if self.is_admitted() || self.class.get().is_none() {
             return;
         }
-        *self.admitted.borrow_mut() = Some(Rc::clone(server));
+        *self.counter.borrow_mut() = Some(Rc::clone(server));
+        if !self.is_named.get() {
+            return self.began_unnamed.set(true);
+        }
+        self.is_admitted.set(true);
         if let Some(waiting) = self
             .rare
             .borrow_mut()
@@ -186,7 +203,7 @@ impl Work {
     #[inline]
     #[must_use]
     pub fn is_admitted(&self) -> bool {
-        self.admitted.borrow().is_some()
+        self.is_admitted.get()
     }
 
     /// Returns when another part of the statement has got a connection. Two such statements could otherwise each hold
@@ -210,6 +227,12 @@ impl Work {
     #[must_use]
     pub fn has_only_begun(&self) -> bool {
         self.class.get().is_some() && !self.is_named.get()
+    }
+
+    #[inline]
+    #[must_use]
+    pub fn began_unnamed(&self) -> bool {
+        self.began_unnamed.get()
     }
 
     /// The running statement, unless it has been stopped or is about to commit.

@@ -4,7 +4,7 @@
 use std::rc::Rc;
 use std::time::Duration;
 
-use tokio::time::{Instant, timeout_at};
+use tokio::time::{Instant, sleep, timeout_at};
 use vt_wire::error_code::TOO_MANY_CONNECTIONS;
 
 use super::Pool;
@@ -12,13 +12,15 @@ use super::connection::{ConnectError, Connection};
 use super::limit::{Limit, Line, Slot};
 use super::place::ServerPlace;
 use crate::error::OverloadError;
-use crate::overload::usage::Usage;
+use crate::overload::usage::{Share, Usage};
 use crate::overload::work::Work;
 
 /// A checkout fails at once if its estimated wait exceeds the limit by this factor, which allows for estimate errors.
 const HOPELESS_FACTOR: u32 = 2;
 /// A short wait for a pooled connection, long enough for another session's short statement to end.
 const BRIEF_WAIT: Duration = Duration::from_millis(20);
+const LOOK_AGAIN_MIN: Duration = Duration::from_millis(1);
+const LOOK_AGAIN_MAX: Duration = Duration::from_millis(50);
 
 /// Why no connection could be checked out.
 #[derive(Debug)]
@@ -37,22 +39,32 @@ pub enum CheckoutError {
     Overload(OverloadError),
 }
 
-/// Whether the work must leave the reserve of `limit`, which is its server's or its keyspace's, to other classes.
-fn is_heavy(limit: &Limit, place: &ServerPlace, work: &Work) -> bool {
-    if limit.has_more_than_reserve() || work.is_admitted() {
-        return false;
+/// Unless it is small, the work must leave the reserve of `limit`, which is its server's or its keyspace's, to other classes.
+fn share_of(limit: &Limit, place: &ServerPlace, work: &Work) -> Share {
+    match &place.bucket.limit.usage {
+        Some(usage) if !limit.has_more_than_reserve() && !work.is_admitted() => {
+            usage.share_of(work, limit.maximum())
+        }
+        _ => Share::Small,
     }
-    let known = place.bucket.limit.usage.as_ref().zip(work.class());
-    known.is_some_and(|(usage, class)| usage.held_by(class) >= limit.maximum() / 4)
 }
 
 #[inline]
-fn seat(connection: &mut Connection, limit: &Limit, work: &Rc<Work>) {
-    if let Some(usage) = &limit.usage {
+fn is_down_to_reserve(place: &ServerPlace) -> bool {
+    !place.bucket.limit.has_more_than_reserve()
+        || place
+            .share
+            .as_ref()
+            .is_some_and(|it| !it.has_more_than_reserve())
+}
+
+#[inline]
+fn seat(connection: &mut Connection, place: &ServerPlace, work: &Rc<Work>) {
+    if let Some(usage) = &place.bucket.limit.usage {
         connection
             .seat
             .get_or_insert_with(|| usage.new_seat())
-            .set(Some(work));
+            .take(work, is_down_to_reserve(place));
         work.admit(&usage.ended);
     }
 }
@@ -86,11 +98,16 @@ impl Pool {
                 entered.map_err(CheckoutError::Overload)?;
                 continue;
             }
-            let line = if self.is_short_of(next) && is_heavy(next, place, work) {
-                // Hands on a connection that this waiter was offered.
-                if has_waited && next.may_pass() {
-                    next.wake_one();
-                }
+            let held = self.is_short_of(next).then(|| share_of(next, place, work));
+            // Hands on a connection that this waiter was offered.
+            if held > Some(Share::Small) && has_waited && next.may_pass() {
+                next.wake_one();
+            }
+            let line = if held == Some(Share::Enough) {
+                has_waited = false;
+                Box::pin(self.wait_for_own((limit, next), work, &mut deadline)).await?;
+                continue;
+            } else if held == Some(Share::Large) {
                 Line::Heavy {
                     is_again: has_waited,
                 }
@@ -116,7 +133,7 @@ impl Pool {
             has_waited = true;
         };
         connection.share = share;
-        seat(&mut connection, limit, work);
+        seat(&mut connection, place, work);
         Ok(connection)
     }
 
@@ -156,7 +173,8 @@ impl Pool {
     ) -> Result<Option<Box<Connection>>, CheckoutError> {
         let limit = &place.bucket.limit;
         let seat = limit.usage.as_ref().map(Usage::new_seat);
-        seat.iter().for_each(|it| it.set(Some(work)));
+        seat.iter()
+            .for_each(|it| it.take(work, is_down_to_reserve(place)));
         match (
             self.connect(&place.bucket, place.schema.as_ref(), slot)
                 .await,
@@ -196,8 +214,9 @@ impl Pool {
     ) -> Option<Box<Connection>> {
         let (bucket, share) = (&place.bucket, place.share.as_ref());
         let limit = &*bucket.limit;
-        let must_wait =
-            |it: &Limit| self.is_short_of(it) && (!it.may_pass() || is_heavy(it, place, work));
+        let must_wait = |it: &Limit| {
+            self.is_short_of(it) && (!it.may_pass() || share_of(it, place, work) > Share::Small)
+        };
         if must_wait(limit)
             || share.is_some_and(|it| must_wait(it))
             || limit.usage.as_ref().is_some_and(|it| it.holds_back(work))
@@ -206,7 +225,7 @@ impl Pool {
         }
         let mut connection = bucket.take_if(session, adopt)?;
         connection.share = share.and_then(Limit::reserve);
-        seat(&mut connection, limit, work);
+        seat(&mut connection, place, work);
         Some(connection)
     }
 
@@ -249,6 +268,31 @@ impl Pool {
         })?;
         pass.force();
         work.keep(pass);
+        Ok(())
+    }
+
+    /// Gives another transaction of the same class time to end. In a line, the work would stand behind the slow class.
+    async fn wait_for_own(
+        &self,
+        (server, limit): (&Limit, &Limit),
+        work: &Work,
+        deadline: &mut Option<Instant>,
+    ) -> Result<(), CheckoutError> {
+        let began = Instant::now();
+        let left = deadline
+            .get_or_insert(began + self.limits.wait)
+            .saturating_duration_since(began);
+        if left.is_zero() {
+            return Err(CheckoutError::Exhausted {
+                size: limit.maximum(),
+            });
+        }
+        let known = server.usage.as_ref().zip(work.class());
+        let _queued = known.map(|(usage, class)| usage.queue(class));
+        // The longer it has waited, the less often it looks.
+        sleep((self.limits.wait.saturating_sub(left) / 4).clamp(LOOK_AGAIN_MIN, LOOK_AGAIN_MAX))
+            .await;
+        self.count_wait(began);
         Ok(())
     }
 

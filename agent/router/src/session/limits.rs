@@ -45,6 +45,7 @@ pub(super) fn sort_of(analysis: &Analysis) -> Sort {
         {
             Sort::Unstoppable
         }
+        _ if is_alone && analysis.traits.contains(Traits::NEXT_TRANSACTION) => Sort::Prelude,
         Kind::Select if analysis.is_read_only => Sort::PlainRead,
         _ if analysis.traits.intersects(Traits::SLEEPS) && !analysis.is_read_only => {
             Sort::Unstoppable

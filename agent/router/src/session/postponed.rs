@@ -43,6 +43,17 @@ fn is_one_of(sql: &[u8], state: &State, texts: &[&str]) -> bool {
         .any(|it| key.eq_ignore_ascii_case(it.as_bytes()))
 }
 
+fn is_plain_begin(sql: &[u8], state: &State) -> bool {
+    let plain = [
+        "BEGIN",
+        "BEGIN WORK",
+        "START TRANSACTION",
+        "START TRANSACTION READ ONLY",
+    ];
+    is_one_of(sql, state, &plain)
+        || state.role() == Role::Primary && is_one_of(sql, state, &["START TRANSACTION READ WRITE"])
+}
+
 /// Answers a BEGIN without a server. False if it has to run now.
 pub(super) async fn postpone(
     session: &mut Session,
@@ -53,16 +64,7 @@ pub(super) async fn postpone(
     let Kind::Begin(begin) = analysis.first.kind else {
         return Ok(false);
     };
-    let plain = [
-        "BEGIN",
-        "BEGIN WORK",
-        "START TRANSACTION",
-        "START TRANSACTION READ ONLY",
-    ];
-    let is_known = is_one_of(sql, state, &plain)
-        || state.role() == Role::Primary
-            && is_one_of(sql, state, &["START TRANSACTION READ WRITE"]);
-    let is_plain = is_known
+    let is_plain = is_plain_begin(sql, state)
         && !state.is_bound()
         && transaction.is_plain(state)
         && !transaction.may_begin_read_only(state)
@@ -105,19 +107,24 @@ pub(super) async fn begin(session: &mut Session, command: &Command<'_>) -> Handl
             .map(|it| it.text().to_vec()),
         _ => None,
     };
-    if let Some(sql) = &sql
-        && let Ok(analysis) = analyse(sql, &session.state.common.lex)
-    {
-        let (sort, is_prepared) = (
-            sort_of(&analysis),
-            matches!(command, Command::StmtPrepare(_)),
-        );
+    let start: &[u8] = if is_read_only {
+        b"START TRANSACTION READ ONLY"
+    } else {
+        b"START TRANSACTION"
+    };
+    let lex = &session.state.common.lex;
+    let analysed = sql
+        .as_deref()
+        .and_then(|it| Some((it, analyse(it, lex).ok()?)));
+    if let Some((sql, analysis)) = analysed {
+        let (sort, state) = (sort_of(&analysis), &session.state);
         // An empty transaction ends the same without its BEGIN, except that AND CHAIN would keep its access mode.
-        if !is_prepared
-            && !is_read_only
-            && sort == Sort::End
-            && is_one_of(sql, &session.state, &["COMMIT", "ROLLBACK"])
-        {
+        let ends = match sort {
+            Sort::End => !is_read_only && is_one_of(sql, state, &["COMMIT", "ROLLBACK"]),
+            Sort::Begin => is_plain_begin(sql, state),
+            _ => false,
+        };
+        if ends && !matches!(command, Command::StmtPrepare(_)) {
             session.postponed = None;
             return Ok(());
         }
@@ -132,14 +139,19 @@ pub(super) async fn begin(session: &mut Session, command: &Command<'_>) -> Handl
         if !analysis.is_local() {
             apply_rules(session, statement).await?;
         }
-    }
-    let sql: &[u8] = if is_read_only {
-        b"START TRANSACTION READ ONLY"
     } else {
-        b"START TRANSACTION"
-    };
+        let digest = session.digest(start);
+        session
+            .state
+            .work
+            .begin_statement(digest, Sort::Begin, true);
+    }
+    run(session, start).await
+}
+
+async fn run(session: &mut Session, start: &[u8]) -> Handled {
     let (worker, state) = (&session.worker, &session.state);
-    let mut request = internal::request(sql, state)?;
+    let mut request = internal::request(start, state)?;
     request.target = worker
         .catalog_for(state, &[], false)
         .and_then(|it| worker.any_target(state, &it));

@@ -148,7 +148,8 @@ impl Session {
         let (class, metrics) = (class_of(error), &self.worker.metrics);
         metrics.count_error(class);
         // A planned restart of this router tells idle clients to reconnect, which does not count as a failed statement.
-        if class != ErrorClass::client && error.code() != error_code::SERVER_SHUTDOWN {
+        let is_ours = class != ErrorClass::client || error.code() == error::QUERY_RULE;
+        if is_ours && error.code() != error_code::SERVER_SHUTDOWN {
             metrics.count_failure(self.state.database_name());
         }
     }
