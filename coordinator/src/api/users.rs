@@ -75,19 +75,26 @@ pub(super) async fn create(
     };
     let places = user.grants.keys().filter_map(|it| it.keyspace());
     let keyspaces = BTreeSet::from_iter(places.cloned());
+    let name = user.name.clone();
     let make = move |core: &Core, id: &str, now: Now| {
         intent::create_user(core.state(), user.clone(), id, now)
     };
     let mut response = answer(write(node, request.request_id, CONFLICTS_MAX, make).await?)?;
-    let unknown = node.read(false, move |core, _| {
+    let warnings = node.read(false, move |core, _| {
         let unknown = keyspaces
             .iter()
-            .filter(|it| !core.state().keyspaces.contains_key(*it));
-        Vec::from_iter(unknown.map(|it| {
-            format!("there is no keyspace {it} yet; the rights apply once it is created")
-        }))
+            .filter(|it| !core.state().keyspaces.contains_key(*it))
+            .map(|it| format!("there is no keyspace {it} yet; the rights apply once it is created"));
+        let ways = core.state().ways_back.values().filter(|it| it.value.stream_user != name);
+        let lacking = ways.map(|it| {
+            format!(
+                "before {name} creates views in {0}, its old server needs an account: run `vtctl replica-set open {0} --replicate-back` again",
+                it.value.set
+            )
+        });
+        Vec::from_iter(unknown.chain(lacking))
     });
-    response.get_mut().warnings = unknown.await.unwrap_or_default();
+    response.get_mut().warnings = warnings.await.unwrap_or_default();
     Ok(response)
 }
 

@@ -46,6 +46,7 @@ def applications_return_to_the_old_server_after_ddl_and_a_failover(stage: Stage)
     own_beats = f"SELECT COUNT(*) FROM beat WHERE server = {old.root.value('SELECT @@server_id')}"
     beats_before = old.root.value(own_beats)
     session.run("INSERT INTO orders (customer, n) VALUES (1, 5)", "DELETE FROM customer WHERE id = 2", "CREATE VIEW total AS SELECT SUM(n) AS n FROM orders")
+    session.run("CREATE VIEW doubled AS SELECT 2 * n AS n FROM total")
     workflow = stage.alter(SHOP, "orders", "MODIFY n BIGINT, ADD note TEXT")
     workflow.do("switch")
     with fails("could not follow", "replica-set stay"):

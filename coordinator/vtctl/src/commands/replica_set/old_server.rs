@@ -20,7 +20,7 @@ use crate::{
 pub const CHANNEL: &str = "vitrail";
 const COLLATIONS: &str =
     "SELECT schema_name, default_collation_name FROM information_schema.schemata";
-const ACCOUNTS: &str = "SELECT CONCAT(user, '@', host) FROM mysql.user";
+const ACCOUNTS: &str = "SELECT CONCAT(user, '@', host) FROM mysql.user WHERE account_locked = 'N'";
 const ASK_TIME_MAX: Duration = Duration::from_secs(30);
 const VARIABLES: &str = "SHOW GLOBAL VARIABLES WHERE Variable_name IN \
     ('version', 'log_bin', 'binlog_format', 'gtid_mode', 'lower_case_table_names', 'clone_buffer_size', \
@@ -41,7 +41,7 @@ pub struct OldServer {
     collations: BTreeMap<String, String>,
     /// The row of SHOW REPLICA STATUS for [`CHANNEL`]. Empty if there is none.
     channel: BTreeMap<String, String>,
-    /// Its accounts as user@host, if the migration's account may read them.
+    /// Its accounts that are not locked, as user@host, if the migration's account may read them.
     pub accounts: Vec<String>,
 }
 

@@ -3,6 +3,7 @@
 //! The statements for the old server are printed, because they need privileges that the migration's account lacks.
 
 use std::{
+    collections::BTreeSet,
     path::PathBuf,
     time::{Duration, Instant},
 };
@@ -11,8 +12,11 @@ use rand::distr::{Alphanumeric, SampleString as _};
 use serde::Serialize;
 use vt_proto::{
     gtid::GtidSet,
-    wire::{self, ChangeWayBackRequest, ClosedDatabases, WayBackAction as Action},
+    wire::{
+        self, ChangeWayBackRequest, ClosedDatabases, ListUsersRequest, WayBackAction as Action,
+    },
 };
+use vt_sql::splice::quoted_name;
 
 use super::{
     follow,
@@ -20,7 +24,7 @@ use super::{
 };
 use crate::{
     client::{AdminClient, Client, request_id},
-    commands::{Written, user::create_streamer},
+    commands::{Written, top, user::create_streamer},
     failure::{Failure, Kind},
     fetch::fetch_set,
     global::Global,
@@ -200,21 +204,53 @@ pub async fn open(
     let way = &way_of(&set)?.record;
     let password = Alphanumeric.sample_string(&mut rand::rng(), PASSWORD_LENGTH);
     create_streamer(client, &way.stream_user, &password).await?;
-    let skipped = way
-        .opened_at
-        .parse::<GtidSet>()?
-        .subtract(&access.ask().await?.executed());
-    let statements = replication_statements(
-        way,
-        &skipped,
-        (&router, !arguments.no_router_tls),
-        &password,
-    );
+    let old = access.ask().await?;
+    let skipped = way.opened_at.parse::<GtidSet>()?.subtract(&old.executed());
+    let mut statements = definer_statements(client, way, &old.accounts).await?;
+    let router = (&router, !arguments.no_router_tls);
+    statements.extend(replication_statements(way, &skipped, router, &password));
     output::note(&format!(
         "{}. Run these statements on the old server; they contain a password",
         opened(&set)
     ));
     print_statements(global, set, statements)
+}
+
+/// The statements that give the old server a locked account for each user, who may get the right to create views. It cannot apply a view over
+/// another one without that one's definer.
+async fn definer_statements(
+    client: &mut Client,
+    way: &wire::WayBack,
+    accounts: &[String],
+) -> anyhow::Result<Vec<String>> {
+    let mut names = BTreeSet::from_iter(top::activity(client).await?.file_users.into_keys());
+    let users = client
+        .call(ListUsersRequest::default(), AdminClient::list_users)
+        .await?
+        .users;
+    names.extend(
+        users
+            .into_iter()
+            .map(|it| it.name)
+            .filter(|it| *it != way.stream_user),
+    );
+    names.retain(|it| !accounts.contains(&format!("{it}@%")));
+    // `read_only` stays on meanwhile.
+    let mut all =
+        Vec::from(["SET GLOBAL super_read_only = OFF", "SET sql_log_bin = OFF"].map(str::to_owned));
+    for name in names {
+        let account = format!("{}@`%`", quoted_name(&name));
+        all.push(format!(
+            "CREATE USER IF NOT EXISTS {account} IDENTIFIED BY RANDOM PASSWORD ACCOUNT LOCK"
+        ));
+        all.extend(
+            way.databases
+                .iter()
+                .map(|it| format!("GRANT SELECT ON {}.* TO {account}", quoted_name(it))),
+        );
+    }
+    all.push("SET sql_log_bin = ON".to_owned());
+    Ok(all)
 }
 
 /// The statements that make the old server a read-only replica, also after a restart. They can be run again.
