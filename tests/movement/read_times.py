@@ -5,6 +5,7 @@ import threading
 import time
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
 from statistics import mean, median
 
 from .bank import SETS, TRANSFERS, Bank, require_atomic_commits, transfer
@@ -30,6 +31,19 @@ def quiet_ms(stage: Stage, bank: Bank, *statements: str) -> list[float]:
         session.run(f"SET vitrail_snapshot = '{mode}'")
     for side in (0, 1) * 2000:
         times[side].append(timed(lambda side=side: sessions[side].run(*statements)))
+    return [median(it) for it in times]
+
+
+def router_ms(stage: Stage, bank: Bank, *statements: str) -> list[float]:
+    """The CPU time of the router's threads for a hundred rounds."""
+    tasks = Path(f"/proc/{stage.cluster.pid(f'agent-{min(stage.cluster.routers)}')}/task")
+    threads = [it / "schedstat" for it in tasks.iterdir() if (it / "comm").read_text().startswith("router")]
+    session, times = stage.application(bank.keyspace), ([], [])
+    for side in (0, 1) * 200:
+        session.run(f"SET vitrail_snapshot = '{MODES[side]}'")
+        before = sum(int(it.read_text().split()[0]) for it in threads)
+        session.run(*statements * 100)
+        times[side].append((sum(int(it.read_text().split()[0]) for it in threads) - before) / 1e6)
     return [median(it) for it in times]
 
 
@@ -83,6 +97,7 @@ def measure(stage: Stage) -> None:
 
     print(f"{'':<62}{'unchecked':>11}{'checked':>11}{'ratio':>7}  goal")
     show("a trusted transaction on one replica set", "ms", quiet_ms(stage, bank, "BEGIN", point, "COMMIT"))
+    show("the router's CPU time for 100 of them", "ms", router_ms(stage, bank, "BEGIN", point, "COMMIT"), goal="<=1.01")
     show("a sum over two replica sets", "ms", quiet_ms(stage, bank, TOTAL))
     show("a transaction with that sum", "ms", quiet_ms(stage, bank, "BEGIN", TOTAL, "COMMIT"))
     show("an atomic commit, without and with marks", "ms", commit_ms(stage, bank), goal="<=1.05")
