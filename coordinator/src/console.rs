@@ -191,6 +191,7 @@ impl Console {
             .read_aside(&self.api.node, false, move |core, status| {
                 pages::render(&View {
                     sight: ClusterView { core, status },
+                    has_heard_all: ClusterView { core, status }.has_heard_all(),
                     // The findings are computed now, so that they agree with the figures in the tables.
                     found: &api.findings(ClusterView { core, status }, !visitor.sees_all()),
                     sizes: &sizes,

@@ -106,10 +106,30 @@ impl<'a> ClusterView<'a> {
         heard.map(|it| &it.report)
     }
 
-    /// The lag of the replica that is furthest behind.
+    /// False for a new leader until every tablet has reported, or has had its time. Problems may be hidden meanwhile.
+    pub fn has_heard_all(self) -> bool {
+        let mut aliases = self.core.state().tablets.keys();
+        self.status.is_leader
+            && !aliases.any(|it| self.core.health().is_yet_to_come(it, self.status.now))
+    }
+
+    /// The lag of the replica that is furthest behind. None if that of any replica is unknown.
     pub fn lag_ms(self, set: &ReplicaSetName) -> Option<u64> {
         let lag_ms = |it: &Tablet| self.report(&it.alias)?.replication.as_ref()?.lag_ms;
-        self.tablets(set).filter_map(lag_ms).max()
+        let primary = self
+            .core
+            .state()
+            .replica_sets
+            .get(set)?
+            .value
+            .primary
+            .as_ref();
+        let replicas = self.tablets(set).filter(|it| Some(&it.alias) != primary);
+        replicas
+            .map(lag_ms)
+            .collect::<Option<Vec<_>>>()?
+            .into_iter()
+            .max()
     }
 
     fn silent_ms(self, alias: &TabletAlias) -> Option<u64> {

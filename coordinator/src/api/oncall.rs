@@ -155,7 +155,13 @@ impl OnCall {
             age_ms: found.age_ms(it),
         };
         // Scripts match the wording of this headline, so it must not change.
-        let well = || format!("{} is well", if about.is_empty() { "all" } else { about });
+        let well = || match about {
+            _ if !sight.has_heard_all() => {
+                "no problem is known, but some tablets have yet to report".to_owned()
+            }
+            "" => "all is well".to_owned(),
+            _ => format!("{about} is well"),
+        };
         Ok(wire::StatusView {
             headline: findings::headline(found.findings.iter().find(is_wanted))
                 .unwrap_or_else(well),
@@ -183,9 +189,9 @@ impl wire::on_call_server::OnCall for OnCall {
         &self,
         request: Request<wire::GetStatusRequest>,
     ) -> Result<Response<wire::StatusView>, Status> {
-        let (this, wire::GetStatusRequest { about, ask_hosts }) =
-            (self.clone(), request.into_inner());
-        if ask_hosts {
+        let (this, request) = (self.clone(), request.into_inner());
+        let about = request.about;
+        if request.ask_hosts {
             tokio::join!(self.survey.ask_hosts(&self.monitor), self.audit.refresh());
         }
         let is_viewer = caller::is_viewer();
@@ -193,7 +199,7 @@ impl wire::on_call_server::OnCall for OnCall {
             this.status(ClusterView { core, status }, &about, is_viewer)
         };
         self.monitor
-            .read_aside(&self.node, true, look)
+            .read_aside(&self.node, !request.stale, look)
             .await
             .map_err(error::of_read)?
             .map(Response::new)

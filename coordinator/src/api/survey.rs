@@ -154,6 +154,7 @@ impl Survey {
             routers: view.routers,
             routers_with_keyspaces: view.routers_with_keyspaces,
             silent: view.silent.clone(),
+            unknown_lock_waits: view.unknown_lock_waits.clone(),
             ..ActivityView::default()
         }
     }
@@ -240,24 +241,10 @@ fn merged(answers: AgentAnswers) -> ActivityView {
                 kind.user.clone(),
                 kind.id.clone(),
             );
-            let add = |sum: &mut StatementKind| {
-                sum.count += kind.count;
-                sum.errors += kind.errors;
-                sum.rows = sum.rows.saturating_add(kind.rows);
-                sum.total_us += kind.total_us;
-                sum.p99_us = sum.p99_us.max(kind.p99_us);
-                sum.per_s += kind.per_s;
-                sum.further_shards += kind.further_shards;
-                sum.multi_shard_count += kind.multi_shard_count;
-                sum.rows_shipped += kind.rows_shipped;
-                sum.held_us += kind.held_us;
-                sum.connections += kind.connections;
-                sum.first_seen_unix_ms = sum.first_seen_unix_ms.min(kind.first_seen_unix_ms);
-                if sum.advice.is_empty() {
-                    sum.advice.clone_from(&kind.advice);
-                }
-            };
-            kinds.entry(key).and_modify(add).or_insert(kind);
+            kinds
+                .entry(key)
+                .and_modify(|sum| add(sum, &kind))
+                .or_insert(kind);
         }
         view.sessions
             .extend(inspection.sessions.into_iter().map(|it| BusySession {
@@ -266,6 +253,8 @@ fn merged(answers: AgentAnswers) -> ActivityView {
                 ..it
             }));
         waits.extend(inspection.lock_waits);
+        view.unknown_lock_waits
+            .extend(inspection.lacks_lock_waits.then(|| told.router.clone()));
         keyspaces.extend(inspection.keyspaces);
         for user in inspection.file_users {
             view.file_users
@@ -281,6 +270,24 @@ fn merged(answers: AgentAnswers) -> ActivityView {
     view.sessions.sort_by_key(|it| Reverse(it.weight()));
     view.sessions.truncate(ROWS_MAX);
     view
+}
+
+fn add(sum: &mut StatementKind, kind: &StatementKind) {
+    sum.count += kind.count;
+    sum.errors += kind.errors;
+    sum.rows = sum.rows.saturating_add(kind.rows);
+    sum.total_us += kind.total_us;
+    sum.p99_us = sum.p99_us.max(kind.p99_us);
+    sum.per_s += kind.per_s;
+    sum.further_shards += kind.further_shards;
+    sum.multi_shard_count += kind.multi_shard_count;
+    sum.rows_shipped += kind.rows_shipped;
+    sum.held_us += kind.held_us;
+    sum.connections += kind.connections;
+    sum.first_seen_unix_ms = sum.first_seen_unix_ms.min(kind.first_seen_unix_ms);
+    if sum.advice.is_empty() {
+        sum.advice.clone_from(&kind.advice);
+    }
 }
 
 fn by_keyspace(loads: Vec<KeyspaceLoad>, sessions: &[BusySession]) -> Vec<KeyspaceLoad> {

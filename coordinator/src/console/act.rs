@@ -67,7 +67,21 @@ pub async fn carry_out(
         call(api, action, form),
     )
     .await?;
-    Ok(page)
+    let separator = if page.contains('?') { '&' } else { '?' };
+    Ok(format!("{page}{separator}done={action}"))
+}
+
+/// What a form has achieved. Some only begin something, whose outcome their page then shows.
+pub fn outcome(action: &str) -> Option<&'static str> {
+    Some(match action {
+        "switchover" => "The switchover was requested. This page shows whether it has succeeded.",
+        "backup" => "The backup was requested. This page shows when it is complete.",
+        "durability" | "drain" | "undrain" => "The change was saved, and the tablets are told.",
+        "hold" | "release" | "block" | "limit" | "unblock" => "The change was saved.",
+        "drop-user" => "The user was dropped.",
+        "end-session" => "The session or its statement was ended.",
+        _ => return None,
+    })
 }
 
 async fn call(api: &OnCall, action: &str, form: &PageRequest) -> Result<(), Status> {

@@ -4,7 +4,7 @@ use maud::{DOCTYPE, Markup, html};
 use vt_proto::{text::duration_text, wire::PageResponse};
 
 use super::{
-    ask,
+    act, ask,
     parts::sentence,
     view::{Page, View, Visitor},
 };
@@ -73,22 +73,23 @@ pub fn render(view: &View<'_>) -> PageResponse {
     };
     PageResponse {
         status,
-        html: frame(view, &page, status == 200 && kind != "do").into_string(),
+        // A refusal stays live too: a coordinator that has just started cannot check a cookie yet.
+        html: frame(view, &page, !matches!(kind, "do" | "sign-in")).into_string(),
         location: String::new(),
     }
 }
 
 fn find(view: &View<'_>, kind: &str, name: &str) -> Option<Page> {
     match kind {
-        "" => Some(fleet::page(view)),
+        "" | "cell" => Some(fleet::page(view)),
         "replica-set" => replica_set::page(view, &name.parse().ok()?),
         "tablet" => tablet::page(view, &name.parse().ok()?),
         "keyspaces" => Some(keyspaces::all(view)),
         "keyspace" => keyspaces::one(view, &name.parse().ok()?),
-        "queries" => Some(queries::page(view)),
+        "queries" | "query-rule" => Some(queries::page(view)),
         "sessions" => Some(sessions::page(view)),
         "backups" => Some(backups::page(view)),
-        "workflows" => Some(workflows::page(view)),
+        "workflows" | "workflow" => Some(workflows::page(view)),
         "events" => Some(events::all(view)),
         "event" => events::one(view, name.parse().ok()?),
         "users" => Some(users::page(view)),
@@ -157,6 +158,7 @@ fn frame(view: &View<'_>, page: &Page, is_live: bool) -> Markup {
                         }
                         div { (page.tools) }
                     }
+                    @if let Some(outcome) = act::outcome(view.field("done")) { p role="status" { (outcome) } }
                     (page.body)
                 }
             }

@@ -101,7 +101,7 @@ pub fn condition(view: &View<'_>, worst: Option<&Finding>) -> Markup {
     match worst.filter(|it| it.severity < Severity::Note) {
         Some(worst) => html! { span class=(colour(worst)) { (worst.id) } },
         None => {
-            html! { span.q { @if view.sight.status.is_leader { "healthy" } @else { "unknown" } } }
+            html! { span.q { @if view.has_heard_all { "healthy" } @else { "unknown" } } }
         }
     }
 }

@@ -126,6 +126,7 @@ fn render_with(
         let began = Instant::now();
         let page = pages::render(&View {
             sight,
+            has_heard_all: sight.has_heard_all(),
             found,
             history,
             activity,
@@ -205,6 +206,57 @@ fn anonymous_visitors_see_only_the_first_page_and_actions_need_a_leader() {
         let pages = render(&core(3), is_leader, &visitor, &paths);
         assert_eq!(Vec::from_iter(pages.iter().map(|it| it.status)), expected);
         assert_eq!(pages[0].html.contains("No leading coordinator"), !is_leader);
+    }
+}
+
+#[test]
+fn what_is_not_known_is_not_shown_as_nothing() {
+    let activity = ActivityView {
+        unknown_lock_waits: vec!["zone1-1".to_owned()],
+        ..ActivityView::default()
+    };
+    let page = |is_leader, visitor, path| {
+        render_with(&activity, &core(3), is_leader, &visitor, &[path])
+            .remove(0)
+            .html
+    };
+    for (is_leader, visitor, path, words) in [
+        (true, Visitor::Local, "/sessions", "Lock waits are unknown"),
+        (
+            false,
+            Visitor::Local,
+            "/sessions",
+            "The sessions are unknown",
+        ),
+        (false, Visitor::Local, "/", "? of 3"),
+        (false, Visitor::Unknown, "/users", "data-live"),
+    ] {
+        assert!(page(is_leader, visitor, path).contains(words), "{words}");
+    }
+}
+
+#[test]
+fn a_switchover_that_was_taken_back_is_shown_until_the_next_one() {
+    let mut state = core(3).state().clone();
+    for (number, kind, is_shown) in [
+        (3, "switchover.taken_back", true),
+        (4, "switchover.establish", false),
+    ] {
+        let event = AuditEvent {
+            kind: kind.to_owned(),
+            ..state.events.back().unwrap().1.clone()
+        };
+        state.events.push(number, event);
+        let pages = render(
+            &Core::new(state.clone()),
+            true,
+            &Visitor::Local,
+            &["/replica-set/rs-0"],
+        );
+        assert_eq!(
+            pages[0].html.contains("The primary has not moved"),
+            is_shown
+        );
     }
 }
 

@@ -41,6 +41,8 @@ impl Visitor {
 /// must pass through [`View::private`], [`View::sql`] or [`View::event`].
 pub struct View<'a> {
     pub sight: ClusterView<'a>,
+    /// [`ClusterView::has_heard_all`], which is too slow to be asked for each row.
+    pub has_heard_all: bool,
     pub found: &'a CurrentFindings,
     pub history: &'a History,
     /// The routers' activity. Empty on pages that do not show it.

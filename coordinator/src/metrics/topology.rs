@@ -88,9 +88,10 @@ impl TopologyMetrics {
                 ("keyspace", workflow.keyspace.to_string()),
                 ("workflow", workflow.id.to_string()),
             ];
-            let progress = shown.progress.unwrap_or_default();
-            for (family, (.., measure)) in self.workflows.iter().zip(OF_WORKFLOWS) {
-                family.get_or_create(&labels).set(measure(&progress));
+            if let Some(progress) = shown.progress.filter(|_| !shown.is_outdated) {
+                for (family, (.., measure)) in self.workflows.iter().zip(OF_WORKFLOWS) {
+                    family.get_or_create(&labels).set(measure(&progress));
+                }
             }
             labels.push(("state", shown.state));
             self.workflow_state.get_or_create(&labels).set(1.0);

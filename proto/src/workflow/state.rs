@@ -20,7 +20,7 @@ pub enum WorkflowState {
     Cancelling,
     Completed,
     Cancelled,
-    /// A state name that only a newer coordinator knows.
+    /// The primaries have not reported, or only a newer coordinator knows this name.
     Unknown(String),
 }
 

@@ -12,6 +12,9 @@ use super::{
 };
 use crate::{health::Health, log::state::State};
 
+/// A new workflow counts as preparing for this long without any report.
+const FIRST_REPORT_MS: u64 = 5_000;
+
 /// The newest workflow of this name, or else the one with this id.
 pub fn find<'a>(state: &'a State, name: &str) -> Option<&'a Workflow> {
     let mut all = state.workflows.values().map(|it| &it.value);
@@ -78,13 +81,16 @@ fn last_progress(situation: Situation<'_>) -> Option<WorkflowReport> {
 pub fn view(situation: Situation<'_>) -> WorkflowView {
     let workflow = situation.workflow;
     let reports = situation.reports().unwrap_or_default();
-    let mut progress = sum(&reports);
+    let (mut progress, mut is_unknown) = (sum(&reports), false);
     let is_copied = !reports.is_empty() && situation.is_copied(&reports);
     if is_copied && workflow.phase == Phase::Running {
         progress.waits_for = situation.obstacle(&reports).unwrap_or_default();
     } else if reports.is_empty() && !workflow.is_finished() {
         progress.waits_for = "a primary has not reported yet".to_owned();
-        progress = last_progress(situation).unwrap_or(progress);
+        let last = last_progress(situation);
+        is_unknown = last.is_none()
+            && situation.now.unix_ms.saturating_sub(workflow.created_ms) > FIRST_REPORT_MS;
+        progress = last.unwrap_or(progress);
     }
     let status = kinds::of(&workflow.kind).status(situation);
     if let Some((_, waits_for)) = &status {
@@ -107,6 +113,7 @@ pub fn view(situation: Situation<'_>) -> WorkflowView {
         _ if progress.step() == Step::Comparing => WorkflowState::Comparing,
         _ if let Some((state, _)) = status => state,
         (_, true) => WorkflowState::Switched,
+        _ if is_unknown => WorkflowState::Unknown("unknown".to_owned()),
         _ if progress.step() == Step::Copying => WorkflowState::Copying,
         _ if progress.step() == Step::Preparing => WorkflowState::Preparing,
         _ if is_copied && progress.waits_for.is_empty() => WorkflowState::Ready,
@@ -117,6 +124,7 @@ pub fn view(situation: Situation<'_>) -> WorkflowView {
         workflow: Some(workflow.clone().into()),
         state: state.to_string(),
         progress: Some(progress),
+        is_outdated: reports.is_empty() && !workflow.is_finished(),
     }
 }
 

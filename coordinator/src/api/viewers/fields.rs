@@ -3,7 +3,7 @@
 
 /// Pairs of a message and its visible fields. Findings and their headline are redacted before they are put into fields.
 pub(super) const SHOWN: &[(&str, &str)] = &[
-    ("ActivityView", "silent"),
+    ("ActivityView", "silent unknown_lock_waits"),
     ("AlterTable", "table"),
     ("ArchiveReport", "archived gap"),
     ("Backup", "set id asked_tablet worker failed_on"),

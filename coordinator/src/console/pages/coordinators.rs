@@ -1,7 +1,7 @@
 //! The coordinators page: the members, and how many of them can fail.
 
 use maud::html;
-use vt_coordinator_core::consensus::member::Part;
+use vt_coordinator_core::{consensus::member::Part, log::command::RecordKey};
 use vt_proto::text::duration_text;
 
 use crate::console::{
@@ -20,7 +20,7 @@ pub fn page(view: &View<'_>) -> Page {
         ),
         summary: "Add, replace and back them up with `vtctl coordinator`.".to_owned(),
         body: html! {
-            (notes(view, |it| it.set.is_none()))
+            (notes(view, |it| matches!(it.subject, RecordKey::Coordinator(_))))
             (facts(&[
                 ("Cluster", status.cluster_id.clone()),
                 ("Term", status.term.to_string()),

@@ -80,11 +80,14 @@ fn answer(view: &View<'_>, impacts: &[Impact<'_>]) -> (String, String) {
     let hears_all = activity.silent.is_empty()
         && activity.routers_with_keyspaces == activity.routers.max(1)
         && tablets.all(|it| it.router.is_none() || view.sight.report(&it.alias).is_some());
-    let unaffected = if hears_all {
-        "No statement fails or waits."
-    } else {
+    let unaffected = if !hears_all {
         "Some routers are down, or too old to report. At the others, no statement fails or waits."
+    } else if !activity.unknown_lock_waits.is_empty() {
+        "No statement fails, but some are slow, and may wait for a lock."
+    } else {
+        "No statement fails or waits."
     };
+    let knows_all = hears_all && activity.unknown_lock_waits.is_empty() && view.has_heard_all;
     let (title, summary) = match (verdict(impacts), problem) {
         _ if view.state().replica_sets.is_empty() => (
             "No agent has reported yet".to_owned(),
@@ -92,7 +95,11 @@ fn answer(view: &View<'_>, impacts: &[Impact<'_>]) -> (String, String) {
         ),
         (Some(verdict), _) => (verdict, "The table of keyspaces below names the cause."),
         (None, Some(problem)) => (problem, unaffected),
-        (None, None) => ("All is well".to_owned(), unaffected),
+        (None, None) if knows_all => ("All is well".to_owned(), unaffected),
+        (None, None) => (
+            "No problem is known, but some answers are missing".to_owned(),
+            unaffected,
+        ),
     };
     (title, summary.to_owned())
 }
@@ -120,7 +127,7 @@ fn applications(view: &View<'_>, impacts: &[Impact<'_>]) -> Markup {
                 Some(cause) => a href={ "/" (cause.subject) } { (cause.id) " in " (cause.subject.name()) },
                 None if load.lock_waits > 0 => a href="/sessions" { "a session that holds a lock" },
                 None if load.held > 0 => a href="/events" { "a change of primary, or the switch of a workflow" },
-                None if load.failures_per_s > 0.0 => a href="/events" { "a fault in the last 30 s, or a router's limit" },
+                None if load.failures_per_s > 0.0 => a href="/events" { "a fault in the last 30 s, a query rule, or a router's limit" },
                 None => "-",
             } }
         }
@@ -198,7 +205,7 @@ fn row(view: &View<'_>, set: &ReplicaSet, worst: Option<&Finding>) -> Markup {
         td.nw { (condition(view, worst)) }
         td { (sentence(&serves(view, set))) }
         td.nw { @if let Some(primary) = &set.primary { (link("tablet", primary)) } @else { "-" } }
-        td { (reports.len()) " of " (sight.tablets(&set.name).count()) }
+        td { @if sight.status.is_leader { (reports.len()) } @else { "?" } " of " (sight.tablets(&set.name).count()) }
         td { (NUMBER.text(rate)) }
         td.nw { (or_dash(sight.lag_ms(&set.name).map(duration_text))) }
         td.nw { (or_dash(free.map(bytes_text))) }

@@ -3,7 +3,11 @@
 use std::collections::BTreeSet;
 
 use maud::html;
-use vt_coordinator_core::{findings::Finding, log::vschema, workflow::shard_usage};
+use vt_coordinator_core::{
+    findings::Finding,
+    log::{command::RecordKey, vschema},
+    workflow::shard_usage,
+};
 use vt_proto::{
     ids::{KeyspaceName, ReplicaSetName},
     text::{bytes_text, or_dash},
@@ -23,8 +27,21 @@ fn homes<'a>(view: &View<'a>, name: &'a KeyspaceName) -> BTreeSet<&'a ReplicaSet
         .collect()
 }
 
-fn is_of(finding: &Finding, homes: &BTreeSet<&ReplicaSetName>) -> bool {
-    finding.set.as_ref().is_some_and(|set| homes.contains(set))
+fn is_of(
+    view: &View<'_>,
+    finding: &Finding,
+    name: &KeyspaceName,
+    homes: &BTreeSet<&ReplicaSetName>,
+) -> bool {
+    match &finding.subject {
+        RecordKey::Keyspace(it) => it == name,
+        RecordKey::Workflow(id) => view
+            .state()
+            .workflows
+            .get(id)
+            .is_some_and(|it| it.value.involves(name)),
+        _ => finding.set.as_ref().is_some_and(|set| homes.contains(set)),
+    }
 }
 
 pub fn all(view: &View<'_>) -> Page {
@@ -47,7 +64,7 @@ pub fn all(view: &View<'_>) -> Page {
             (table("Keyspaces", "Name|State|Shards|Replica sets", names, |name| html! {
                 @let homes = homes(view, name);
                 th scope="row" { (link("keyspace", name)) }
-                td { (condition(view, view.found.findings.iter().find(|it| is_of(it, &homes)))) }
+                td { (condition(view, view.found.findings.iter().find(|it| is_of(view, it, name, &homes)))) }
                 td { (state.shards_in(name).count()) }
                 td { (sentence(&Vec::from_iter(homes.iter().map(|it| it.as_str())).join(", "))) }
             }))
@@ -77,7 +94,7 @@ pub fn one(view: &View<'_>, name: &KeyspaceName) -> Option<Page> {
             "The same in a terminal: `vtctl shard list {name}`, `vtctl vschema show {name}`."
         ),
         body: html! {
-            (notes(view, |it| is_of(it, &homes)))
+            (notes(view, |it| is_of(view, it, name, &homes)))
             (tables::of_keyspace(view, name))
             (table("Schema changes", "Number|State|Statements", changes.take(10), |change| html! {
                 td { (change.id) }

@@ -7,21 +7,22 @@ use vt_coordinator_core::{
     log::command::RecordKey,
 };
 use vt_proto::{
-    audit::EvidenceName,
+    audit::{EventKind, EvidenceName},
     ids::ReplicaSetName,
     text::duration_text,
-    topology::{AuditEvent, ReplicaSet},
+    topology::{AuditEvent, Phase, ReplicaSet},
 };
 
 use super::{fleet::serves, tablet};
 use crate::console::{
     graph::{MILLISECONDS, NUMBER, graphs},
-    parts::{button, events, facts, link, notes, or_dash, table},
+    parts::{button, events, facts, link, notes, or_dash, sentence, table},
     view::{Page, View},
 };
 
 /// The width of the bar that shows the phases of a change of primary.
 const BAR_WIDTH: u64 = 240;
+const FAILURE_SHOWN_MS: u64 = 600_000;
 
 pub fn page(view: &View<'_>, name: &ReplicaSetName) -> Option<Page> {
     let set = &view.state().replica_sets.get(name)?.value;
@@ -32,9 +33,15 @@ pub fn page(view: &View<'_>, name: &ReplicaSetName) -> Option<Page> {
         .state()
         .hold(name, view.sight.status.now.unix_ms)
         .is_some();
+    let well = || {
+        if view.has_heard_all {
+            format!("{name} is healthy")
+        } else {
+            format!("No problem of {name} is known yet")
+        }
+    };
     Some(Page {
-        title: headline(view.found.findings.iter().find(|it| is_own(it)))
-            .unwrap_or_else(|| format!("{name} is healthy")),
+        title: headline(view.found.findings.iter().find(|it| is_own(it))).unwrap_or_else(well),
         summary: format!("The same in a terminal: `vtctl status {name}`, `vtctl why {name}`."),
         tools: html! {
             (button(view, "switchover", name, "Move the primary"))
@@ -42,6 +49,7 @@ pub fn page(view: &View<'_>, name: &ReplicaSetName) -> Option<Page> {
             @if is_held { (button(view, "release", name, "End the hold")) } @else { (button(view, "hold", name, "Hold failovers")) }
         },
         body: html! {
+            (switchover(view, set, &subject))
             (notes(view, is_own))
             (facts(&[
                 ("Primary", or_dash(set.primary.as_ref())),
@@ -69,6 +77,22 @@ pub fn page(view: &View<'_>, name: &ReplicaSetName) -> Option<Page> {
             (events(view, "What was decided, and why", 20, |it| it.subject == subject))
         },
     })
+}
+
+/// Says that a switchover is under way, or that the last one has failed lately.
+fn switchover(view: &View<'_>, set: &ReplicaSet, subject: &str) -> Markup {
+    let events = view.state().events.iter().rev().map(|(_, event)| event);
+    let now_ms = view.sight.status.now.unix_ms;
+    let mut recent =
+        events.take_while(|it| now_ms.saturating_sub(it.time_unix_ms) <= FAILURE_SHOWN_MS);
+    let last = recent.find(|it| it.subject == subject && it.kind.starts_with("switchover."));
+    html! {
+        @if let Phase::Switching { candidate, .. } = &set.phase {
+            p.warn { "A switchover to " (candidate) " is under way." }
+        } @else if let Some(event) = last.filter(|it| it.kind == EventKind::SwitchoverTakenBack) {
+            p.bad { "The primary has not moved, " (view.ago(event.time_unix_ms)) ": " (sentence(&view.event(event).message)) "." }
+        }
+    }
 }
 
 fn said(event: &AuditEvent, name: EvidenceName) -> Option<u64> {

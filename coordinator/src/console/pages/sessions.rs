@@ -20,8 +20,11 @@ pub fn key(session: &BusySession) -> String {
 }
 
 pub fn left_out(view: &View<'_>) -> Markup {
-    let silent = &view.activity.silent;
-    html! { @if !silent.is_empty() { p.warn { "Not shown, because these routers did not answer: " (sentence(&silent.join(", "))) } } }
+    let (silent, slow) = (&view.activity.silent, &view.activity.unknown_lock_waits);
+    html! {
+        @if !silent.is_empty() { p.warn { "Not shown, because these routers did not answer: " (sentence(&silent.join(", "))) } }
+        @if !slow.is_empty() { p.warn { "Lock waits are unknown where mysqld did not list them in time: " (sentence(&slow.join(", "))) } }
+    }
 }
 
 fn is_in_tree(session: &BusySession) -> bool {
@@ -114,6 +117,10 @@ pub fn page(view: &View<'_>) -> Page {
                 "The oldest transaction has been open for {}",
                 duration_text(ms)
             ),
+            (None, None) if activity.routers == 0 => "No router has answered".to_owned(),
+            (None, None) if !activity.silent.is_empty() => {
+                "No transaction is known to be open".to_owned()
+            }
             (None, None) => "No transaction is open".to_owned(),
         },
         summary: format!(
@@ -126,7 +133,9 @@ pub fn page(view: &View<'_>) -> Page {
             @if !tree.is_empty() {
                 (table("Lock waits: below each session are those that wait for it", COLUMNS, tree.into_iter().filter(|it| is_shown(it.1)), |it| row(view, it)))
             }
-            (table("Other sessions, the oldest transaction first", COLUMNS, others, |it| row(view, (0, it))))
+            @if activity.routers == 0 && activity.sessions.is_empty() { p.warn { "The sessions are unknown." } } @else {
+                (table("Other sessions, the oldest transaction first", COLUMNS, others, |it| row(view, (0, it))))
+            }
         },
     }
 }

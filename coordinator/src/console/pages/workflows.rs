@@ -51,7 +51,7 @@ pub fn page(view: &View<'_>) -> Page {
             td { (time(workflow.created_ms)) }
             td { (shown.state) }
             td { (progress_text(&shown)) }
-            td { @if workflow.phase == Phase::Running && workflow.error.is_none() { (duration_text(report.lag_ms)) } }
+            td { @if workflow.phase == Phase::Running && workflow.error.is_none() { @if shown.is_outdated { "unknown" } @else { (duration_text(report.lag_ms)) } } }
             td { @if let Some(note) = note { (sentence(view.private(note))) } }
         }
     };

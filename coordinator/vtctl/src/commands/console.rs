@@ -4,12 +4,15 @@ use std::io::{self, BufRead as _, IsTerminal as _, Read as _};
 
 use anyhow::Context as _;
 use clap::Subcommand;
-use vt_proto::{revocation::RevokedId, wire::RevokeRequest};
+use vt_proto::{
+    revocation::RevokedId,
+    wire::{GetStatusRequest, RevokeRequest},
+};
 use vt_tls::ticket::describe;
 
-use super::{certificate, status};
+use super::certificate;
 use crate::{
-    client::request_id,
+    client::{OnCallClient, request_id},
     failure::{Failure, Kind},
     global::Global,
     output,
@@ -64,7 +67,14 @@ pub async fn run(arguments: Arguments, global: &Global) -> anyhow::Result<()> {
 }
 
 async fn print_link(global: &Global) -> anyhow::Result<()> {
-    let mut url = status::fetch(&mut global.client()?, None)
+    // Every coordinator serves the console, also without a leader.
+    let request = GetStatusRequest {
+        stale: true,
+        ..GetStatusRequest::default()
+    };
+    let mut client = global.client()?;
+    let mut url = client
+        .call(request, OnCallClient::get_status)
         .await?
         .console_url;
     let mut id = None;

@@ -93,6 +93,7 @@ pub async fn ask(
     let request = GetStatusRequest {
         about: about.unwrap_or_default(),
         ask_hosts,
+        stale: false,
     };
     let answer = client.call(request, OnCallClient::get_status);
     answer.await.map(Status::from)

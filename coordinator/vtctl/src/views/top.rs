@@ -232,6 +232,12 @@ impl ClusterActivity {
                 activity.silent.join(", ")
             ));
         }
+        if !activity.unknown_lock_waits.is_empty() {
+            lines.push(format!(
+                "lock waits unknown, mysqld is too slow on: {}",
+                activity.unknown_lock_waits.join(", ")
+            ));
+        }
         let room =
             |lines: &[String], tables: usize| height.saturating_sub(lines.len() + 2 * tables);
         lines.extend(self.replica_sets(room(&lines, 3) / 4));
@@ -348,7 +354,7 @@ impl ClusterActivity {
         json!({
             "headline": self.status.headline, "statements_per_s": load.statements_per_s, "errors_per_s": load.errors_per_s,
             "p99_us": load.p99_us, "clients": load.clients, "held": load.held, "routers": activity.routers, "missing": activity.silent,
-            "replica_sets": Vec::from_iter(sets),
+            "unknown_lock_waits": activity.unknown_lock_waits, "replica_sets": Vec::from_iter(sets),
             "queries": Vec::from_iter(activity.statements.iter().map(statement)),
             "sessions": Vec::from_iter(activity.sessions.iter().map(session)),
         })

@@ -22,7 +22,7 @@ pub struct Workflow {
     pub rows_total: u64,
     pub bytes_total: u64,
     pub remaining_ms: Option<u64>,
-    pub lag_ms: u64,
+    pub lag_ms: Option<u64>,
     pub waits_for: Option<String>,
     /// How long the workflow's last cut-over (switch) kept the tables locked.
     pub locked_ms: Option<u64>,
@@ -176,7 +176,7 @@ impl From<wire::WorkflowView> for Workflow {
             rows_total: report.rows_total,
             bytes_total: report.bytes_total,
             remaining_ms: report.remaining_ms,
-            lag_ms: report.lag_ms,
+            lag_ms: (!view.is_outdated).then_some(report.lag_ms),
             waits_for: unless_empty(report.waits_for),
             locked_ms: Some(report.locked_ms).filter(|it| *it > 0),
             progress,
@@ -267,7 +267,10 @@ impl Workflow {
                 "size",
                 (self.bytes_total > 0).then(|| format!("about {}", bytes_text(self.bytes_total))),
             ),
-            ("lag", is_running.then(|| duration_text(self.lag_ms))),
+            (
+                "lag",
+                is_running.then(|| self.lag_ms.map_or("unknown".to_owned(), duration_text)),
+            ),
             (
                 "pace",
                 Some(record.pace.clone()).filter(|it| it != "normal"),

@@ -298,7 +298,7 @@ fn shown(workflow: &Workflow) -> Value {
         "name": workflow.name,
         "source": {"keyspace": record.keyspace},
         "target": {"keyspace": target(workflow)},
-        "max_v_replication_lag": workflow.lag_ms / 1_000,
+        "max_v_replication_lag": workflow.lag_ms.map(|it| it / 1_000),
         "state": state,
         "message": message,
         "traffic_state": if record.switched { "All Reads Switched. Writes Switched" } else { "Reads Not Switched. Writes Not Switched" },
