@@ -97,7 +97,7 @@ def measure(stage: Stage) -> None:
 
     print(f"{'':<62}{'unchecked':>11}{'checked':>11}{'ratio':>7}  goal")
     show("a trusted transaction on one replica set", "ms", quiet_ms(stage, bank, "BEGIN", point, "COMMIT"))
-    show("the router's CPU time for 100 of them", "ms", router_ms(stage, bank, "BEGIN", point, "COMMIT"), goal="<=1.01")
+    show("the router's CPU time for 100 trusted transactions", "ms", router_ms(stage, bank, "BEGIN", point, "COMMIT"), goal="<=1.01")
     show("a sum over two replica sets", "ms", quiet_ms(stage, bank, TOTAL))
     show("a transaction with that sum", "ms", quiet_ms(stage, bank, "BEGIN", TOTAL, "COMMIT"))
     show("an atomic commit, without and with marks", "ms", commit_ms(stage, bank), goal="<=1.05")
