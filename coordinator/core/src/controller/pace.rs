@@ -89,7 +89,13 @@ impl Core {
     }
 
     fn is_eventful(&self, set: &ReplicaSetName) -> bool {
-        let phase = self.state.replica_sets.get(set).map(|it| &it.value.phase);
+        let record = self.state.replica_sets.get(set).map(|it| &it.value);
+        let phase = record.map(|it| &it.phase);
+        // Such a primary is replaced if it falls silent, unless its ackers tell of writes in time.
+        let is_closed = record
+            .filter(|it| it.phase == Phase::Stable)
+            .and_then(|it| self.health.get(it.primary.as_ref()?))
+            .is_some_and(|it| it.report.super_read_only == Some(true));
         let sees_trouble = |alias: &TabletAlias| {
             let tablet = self.health.get(alias);
             tablet.is_some_and(|it| !it.report.is_calm()) && self.health.is_heard(alias)
@@ -97,6 +103,7 @@ impl Core {
         matches!(
             phase,
             Some(Phase::Switching { .. } | Phase::Revoking { .. })
-        ) || self.members.of_set(set).any(sees_trouble)
+        ) || is_closed
+            || self.members.of_set(set).any(sees_trouble)
     }
 }

@@ -116,10 +116,13 @@ fn slow_hosts_and_links_cause_no_failover() {
 
 #[test]
 fn starvation_causes_no_failover_and_prevents_none() {
-    SEEDS.hold(1, |seed| Plan {
+    let plan = |seed| Plan {
         quiet: seed % 3 == 0,
         ..with(Focus::Starvation)(seed)
-    });
+    };
+    SEEDS.hold(1, plan);
+    // A quiet primary reopens after a switchover that was rolled back, and its report of that is lost.
+    runs::hold([5_002_809], plan);
     let moved = seen(Focus::Starvation, |seen| seen.moved);
     assert!(moved >= 3, "{moved} primaries had to be replaced");
 }
