@@ -37,12 +37,12 @@ part_pools() {
   for host in "${hosts[@]}" "${routers[@]}"; do expect "$host: the old agent ends with its last client" 1 agents_on "$host"; done
 
   step "a stop after a reload lets a transaction end"
-  sql h4 "begin; insert into lab.pooled values (0); do sleep(4); commit; select 'committed'" >"$dir/stopped.log" 2>&1 8>&- 3>&- &
+  sql h4 "begin; insert into lab.pooled values (-1); do sleep(4); commit" >"$dir/stopped.log" 2>&1 8>&- 3>&- &
   pid=$!
   sleep 2
   on_host h4 systemctl stop vt-agent
   wait "$pid" || true
-  same "h4: the client has committed" committed "$(tail -n 1 "$dir/stopped.log")"
+  same "h4: the client has committed" 1 "$(cat "$dir/stopped.log" && sql h1 'select count(*) from lab.pooled where id = -1')"
   same "h4: systemd took each agent for its child" 0 "$(on_host h4 "journalctl --output=cat | grep -c 'not our child' || true")"
   on_host h4 systemctl start vt-agent
 
