@@ -23,6 +23,8 @@ pub use selections::{Selection, Selections};
 const DELTAS_MAX: usize = 1_024;
 /// The size limit of the kept deltas. A subscriber that is further behind is better served by a full snapshot.
 const DELTA_BYTES_MAX: usize = 4 << 20;
+/// How many merged deltas are kept.
+const MERGED_MAX: usize = 16;
 /// Deltas up to this size are always sent instead of encoding a new full snapshot.
 const SMALL_BYTES: usize = 64 << 10;
 
@@ -48,8 +50,9 @@ struct Inner {
     current: Option<Arc<RoutingSnapshot>>,
     window: VecDeque<EncodedDelta>,
     window_bytes: usize,
-    /// A cached, merged delta to the newest version, from an older one that many subscribers have.
-    merged: Option<EncodedDelta>,
+    /// Merged deltas to the newest version, by the version that they start from. Under load, subscribers are at a few
+    /// different ones.
+    merged: VecDeque<EncodedDelta>,
 }
 
 #[derive(Clone)]
@@ -182,7 +185,7 @@ impl Inner {
     fn push(&mut self, step: EncodedDelta) {
         self.window_bytes += step.body.len();
         self.window.push_back(step);
-        self.merged = None;
+        self.merged.clear();
         while self.window.len() > DELTAS_MAX || self.window_bytes > DELTA_BYTES_MAX {
             let Some(oldest) = self.window.pop_front() else {
                 return;
@@ -208,16 +211,13 @@ impl Inner {
         if position + 1 == self.window.len() {
             return self.window.back().cloned();
         }
-        if let Some(merged) = self
-            .merged
-            .as_ref()
-            .filter(|merged| merged.delta.from == from)
-        {
+        if let Some(merged) = self.merged.iter().find(|it| it.delta.from == from) {
             return Some(merged.clone());
         }
         let deltas = self.window.range(position..).map(|step| &*step.delta);
         let step = EncodedDelta::of(Arc::new(RoutingDelta::merged(deltas)?));
-        self.merged = Some(step.clone());
+        self.merged.truncate(MERGED_MAX - 1);
+        self.merged.push_front(step.clone());
         Some(step)
     }
 }

@@ -28,7 +28,7 @@ pub fn make(directory: &Path, hosts: &[String]) -> anyhow::Result<Credentials> {
     params
         .distinguished_name
         .push(DnType::CommonName, "CA of a test");
-    let ca = CertifiedIssuer::self_signed(params, KeyPair::generate()?)?;
+    let ca = CertifiedIssuer::self_signed(params, new_key()?)?;
     let members = hosts
         .iter()
         .map(|it| ("coordinator", std::slice::from_ref(it)));
@@ -73,7 +73,12 @@ fn issue(
         ExtendedKeyUsagePurpose::ClientAuth,
         ExtendedKeyUsagePurpose::ServerAuth,
     ];
-    let key = KeyPair::generate()?;
+    let key = new_key()?;
     let certificate = params.signed_by(&key, ca)?;
     Ok((certificate.pem(), key.serialize_pem()))
+}
+
+/// Of the kind that `vtctl pki` makes. Handshakes with rcgen's default take several times as long.
+fn new_key() -> Result<KeyPair, rcgen::Error> {
+    KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)
 }

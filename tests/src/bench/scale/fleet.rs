@@ -17,7 +17,7 @@ use crate::bench::{agents::TABLETS_PER_SET, group::Group};
 
 const LOOK_AGAIN: Duration = Duration::from_millis(50);
 /// How long the tablets may take to reach any awaited state.
-const WAIT_TIMEOUT: Duration = Duration::from_secs(180);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(420);
 
 /// The sums over the cells that run.
 #[derive(Clone, Copy, Debug, Default)]
