@@ -30,6 +30,7 @@ impl Dialer {
             Endpoint::from_shared(format!("http://{address}")).map_err(|error| DialError {
                 what: format!("'{address}' is not a valid address: {error}"),
                 refused: false,
+                is_busy: false,
             })?;
         let endpoint = endpoint
             .connect_timeout(CONNECT_TIMEOUT)

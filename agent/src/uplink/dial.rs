@@ -18,14 +18,17 @@ use tonic::{
     transport::{Channel, Endpoint as Dial},
 };
 use vt_proto::topology::Endpoint;
-use vt_tls::{dial::connect_patiently, live::Live};
+use vt_tls::{
+    dial::{DialError, connect_patiently, explain},
+    live::Live,
+};
 
 /// How long one call waits, and how long a member's host may take to accept the TCP connection.
 const WAIT: Duration = Duration::from_millis(500);
 /// How long a finished connection is kept for the next call. That exceeds a round over five silent members.
 const KEPT: Duration = Duration::from_secs(5);
 
-type Outcome = Option<Result<Channel, String>>;
+type Outcome = Option<Result<Channel, DialError>>;
 
 /// A connection that is being opened, or that waits for a caller.
 struct Attempt {
@@ -61,7 +64,7 @@ impl Dialer {
         &self,
         member: &Endpoint,
         keepalive: Duration,
-        connecting: impl Future<Output = Result<Channel, String>> + Send + 'static,
+        connecting: impl Future<Output = Result<Channel, DialError>> + Send + 'static,
     ) -> Result<Channel, Status> {
         let earlier = self.attempts().remove(&key(member));
         let mut attempt = earlier
@@ -82,7 +85,10 @@ impl Dialer {
                 "the connection attempt timed out",
             )));
         };
-        connected.map_err(|why| Status::unavailable(text(&why)))
+        connected.map_err(|error| match error {
+            DialError { is_busy: true, .. } => Status::resource_exhausted(text(&error.what)),
+            DialError { what, .. } => Status::unavailable(text(&what)),
+        })
     }
 
     fn attempts(&self) -> MutexGuard<'_, BTreeMap<(String, u16), Attempt>> {
@@ -93,7 +99,7 @@ impl Dialer {
 impl Attempt {
     fn start(
         keepalive: Duration,
-        connecting: impl Future<Output = Result<Channel, String>> + Send + 'static,
+        connecting: impl Future<Output = Result<Channel, DialError>> + Send + 'static,
     ) -> Self {
         let (sender, outcome) = watch::channel(None);
         let task = AbortOnDropHandle::new(tokio::spawn(async move {
@@ -109,8 +115,10 @@ impl Attempt {
         }
     }
 
+    /// A busy member's refusal is passed on even if it comes late, or the caller would never leave it alone.
     fn is_usable(&self) -> bool {
-        !self.task.is_finished() && !matches!(*self.outcome.borrow(), Some(Err(_)))
+        let has_failed = matches!(&*self.outcome.borrow(), Some(Err(it)) if !it.is_busy);
+        !self.task.is_finished() && !has_failed
     }
 }
 
@@ -122,14 +130,14 @@ async fn connect(
     member: Endpoint,
     tls: Option<Live>,
     keepalive: Duration,
-) -> Result<Channel, String> {
+) -> Result<Channel, DialError> {
     let host = if member.host.contains(':') {
         format!("[{}]", member.host)
     } else {
         member.host.clone()
     };
     let endpoint = Dial::from_shared(format!("http://{host}:{}", member.port))
-        .map_err(|error| error.to_string())?
+        .map_err(|error| explain(&error))?
         .connect_timeout(WAIT)
         .http2_keep_alive_interval(keepalive)
         .keep_alive_timeout(keepalive)
@@ -138,7 +146,7 @@ async fn connect(
     let connected = connect_patiently(endpoint, tls.as_ref()).await;
     let distrusted = connected.as_ref().err().filter(|error| error.refused);
     tell(&member, distrusted.map(|error| error.what.as_str()));
-    connected.map_err(|error| error.what)
+    connected
 }
 
 /// The last TLS trust error logged for each member, so that constant retries log each reason only once.
@@ -177,8 +185,24 @@ mod tests {
         Dial::from_static("http://127.0.0.1:1").connect_lazy()
     }
 
+    fn failure(what: &str, is_busy: bool) -> Result<Channel, DialError> {
+        Err(DialError {
+            what: what.to_owned(),
+            refused: false,
+            is_busy,
+        })
+    }
+
+    #[tokio::test]
+    async fn a_late_refusal_of_a_busy_member_reaches_the_next_call() {
+        let dialer = after_a_slow_handshake(failure("full", true)).await;
+        let dialed = dialer.wait(&member(), KEPT, async { Ok(channel()) }).await;
+        assert_eq!(dialed.unwrap_err().code(), tonic::Code::ResourceExhausted);
+        assert!(begins_anew(&dialer, KEPT).await);
+    }
+
     /// A dialer whose first call has timed out, and the handshake of that call has then ended in this way.
-    async fn after_a_slow_handshake(outcome: Result<Channel, String>) -> Dialer {
+    async fn after_a_slow_handshake(outcome: Result<Channel, DialError>) -> Dialer {
         let (dialer, (finish, finished)) = (Dialer::new(None), oneshot::channel());
         let connecting = async { finished.await.unwrap() };
         let error = dialer.wait(&member(), KEPT, connecting).await.unwrap_err();
@@ -190,7 +214,7 @@ mod tests {
     }
 
     async fn begins_anew(dialer: &Dialer, keepalive: Duration) -> bool {
-        let connecting = async { Err("new".to_owned()) };
+        let connecting = async { failure("new", false) };
         let dialed = dialer.wait(&member(), keepalive, connecting).await;
         dialed.is_err_and(|it| it.message() == "127.0.0.1:1: new")
     }
@@ -204,7 +228,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_failed_attempt_or_one_with_another_ping_interval_is_not_taken_over() {
-        let failed = after_a_slow_handshake(Err("old".to_owned())).await;
+        let failed = after_a_slow_handshake(failure("old", false)).await;
         assert!(begins_anew(&failed, KEPT).await);
         let connected = after_a_slow_handshake(Ok(channel())).await;
         assert!(begins_anew(&connected, WAIT).await);

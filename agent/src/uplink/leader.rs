@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep_until, timeout};
-use tonic::{Response, Status};
+use tonic::{Code, Response, Status};
 use vt_proto::{LEADER_KEY, RETRY_AFTER_KEY, topology::Endpoint};
 
 /// How long a coordinator may take to accept a new stream.
@@ -100,10 +100,29 @@ const MEMBERS_MAX: usize = 32;
 /// How many redirects are followed immediately before the backoff applies.
 const HINTS_MAX: u32 = 3;
 
+/// The first and the longest pause for an overloaded member. Ten thousand agents then knock a few hundred times a second.
+const RESPITE_MIN: Duration = Duration::from_millis(500);
+const RESPITE_MAX: Duration = Duration::from_secs(16);
+
 /// How long an overloaded leader wants to be left alone.
 pub fn asked_pause(status: &Status) -> Option<Duration> {
     let text = status.metadata().get(RETRY_AFTER_KEY)?.to_str().ok()?;
     Some(Duration::from_millis(text.parse().ok()?).min(PAUSE_MAX))
+}
+
+/// Counts how often overloaded members have turned a tablet away since a leader last took it in.
+#[derive(Debug, Default)]
+pub struct Rebuffs(u32);
+
+impl Rebuffs {
+    /// The pause after an attempt that has ended with `status`. None unless that tells of overload.
+    pub fn pause_after(&mut self, status: &Status) -> Option<Duration> {
+        let is_busy = status.code() == Code::ResourceExhausted;
+        let first = asked_pause(status).or(is_busy.then_some(RESPITE_MIN))?;
+        let pause = first.saturating_mul(1 << self.0.min(10)).min(RESPITE_MAX);
+        self.0 += 1;
+        Some(pause)
+    }
 }
 
 fn named_leader(status: &Status) -> Option<Endpoint> {
@@ -146,6 +165,17 @@ mod tests {
             .metadata_mut()
             .insert(LEADER_KEY, text.parse().unwrap());
         status
+    }
+
+    #[test]
+    fn each_refusal_for_overload_doubles_the_pause_and_no_other_failure_does() {
+        let mut rebuffs = Rebuffs::default();
+        let pauses = [(); 7].map(|()| {
+            assert_eq!(rebuffs.pause_after(&Status::unavailable("down")), None);
+            let pause = rebuffs.pause_after(&Status::resource_exhausted("full"));
+            pause.unwrap().as_millis()
+        });
+        assert_eq!(pauses, [500, 1_000, 2_000, 4_000, 8_000, 16_000, 16_000]);
     }
 
     /// The leader joined the group after the agent's configuration was written.

@@ -146,6 +146,7 @@ impl Shared {
     async fn await_leadership(self, member: Endpoint) {
         let mut leader = self.leader.subscribe();
         let is_current = |it: &Leader| it.as_ref().is_some_and(|it| it.0 == member);
+        let mut announced_term = 0;
         loop {
             drop(leader.wait_for(|it| !is_current(it)).await);
             if !self.channels().contains_key(&key(&member)) {
@@ -157,7 +158,10 @@ impl Shared {
             };
             let known = leader.borrow().clone();
             // A leader that was cut off may not know yet that it has been replaced.
-            if !is_current(&known) && term > known.map_or(0, |it| it.1) {
+            let is_news = !is_current(&known) && term > known.map_or(0, |it| it.1);
+            // A second announcement would interrupt a stream that a busy leader is about to take in.
+            if is_news && term > announced_term {
+                announced_term = term;
                 self.elected.send_replace(Some(member.clone()));
             }
             sleep(MOVING_TIME).await;

@@ -24,7 +24,7 @@ use vt_proto::{
 use super::{
     Connections, RequestHandler, Stream,
     desired::{Arrival, read},
-    leader::{LeaderSearch, asked_pause, open_within},
+    leader::{LeaderSearch, Rebuffs, asked_pause},
     learn,
     members::Members,
     pace::Pace,
@@ -46,6 +46,9 @@ const ELECTION_TIME: Duration = Duration::from_secs(2);
 const PATIENCE: Duration = Duration::from_secs(1);
 /// The same for a leader that may be taking in thousands of agents. Its successor would announce itself anyway.
 const PATIENCE_IN_A_CROWD: Duration = Duration::from_secs(5);
+/// How long a tablet of a large cluster that sees nothing wrong waits beyond that for its stream to be accepted. Giving
+/// up would cost a busy leader another handshake.
+const PATIENCE_OF_CALM: Duration = Duration::from_secs(25);
 
 type Outbox = mpsc::Sender<AgentMessage>;
 
@@ -96,6 +99,7 @@ pub struct Uplink {
 struct Search {
     leader: LeaderSearch,
     members: Members,
+    rebuffs: Rebuffs,
     /// The leader's last word. Anything but `Unspecified` says that the cluster is large.
     pace: ReportPace,
     /// Until a leader has answered, the cluster may be a large one whose agents all start at once.
@@ -107,8 +111,12 @@ impl Search {
         self.pace != ReportPace::Unspecified
     }
 
+    fn may_be_large(&self) -> bool {
+        self.is_large() || !self.knows_size
+    }
+
     fn patience(&self) -> Duration {
-        if self.is_large() || !self.knows_size {
+        if self.may_be_large() {
             PATIENCE_IN_A_CROWD
         } else {
             PATIENCE
@@ -122,6 +130,7 @@ impl Uplink {
         let mut search = Search {
             leader: LeaderSearch::new(self.shared.coordinators.clone(), 0),
             members: Members::new(self.shared.clone()),
+            rebuffs: Rebuffs::default(),
             pace: ReportPace::Unspecified,
             knows_size: false,
         };
@@ -189,13 +198,27 @@ impl Uplink {
             search.members.close(&member);
         }
         search.members.note_leader(None);
-        match asked_pause(&ended) {
-            Some(pause) => {
-                search.leader.prefer(member);
-                self.wait_while_calm(pause.mul_f64(1.0 + rand::random::<f64>()))
-                    .await;
-            }
-            None => search.leader.failed(Some(&ended)),
+        if asked_pause(&ended).is_some() {
+            search.leader.prefer(member);
+        } else {
+            search.leader.failed(Some(&ended));
+        }
+        let pause = if search.may_be_large() {
+            search.rebuffs.pause_after(&ended)
+        } else {
+            asked_pause(&ended)
+        };
+        if let Some(pause) = pause {
+            self.wait_while_calm(pause.mul_f64(1.0 + rand::random::<f64>()))
+                .await;
+        }
+    }
+
+    /// Ends when the tablet should give up waiting for a member to accept its stream.
+    async fn lose_patience(&mut self, search: &Search) {
+        sleep(search.patience()).await;
+        if search.is_large() {
+            self.wait_while_calm(PATIENCE_OF_CALM).await;
         }
     }
 
@@ -212,8 +235,14 @@ impl Uplink {
         self.send_due(&outbox, &mut pace)?;
         let mut client =
             AgentUplinkClient::new(channel.clone()).max_decoding_message_size(MESSAGE_LENGTH_MAX);
-        let opening = client.attach(ReceiverStream::new(stream));
-        let mut inbox = open_within(search.patience(), "the stream", opening).await?;
+        let mut inbox = tokio::select! {
+            opened = client.attach(ReceiverStream::new(stream)) => opened?.into_inner(),
+            () = self.lose_patience(search) => {
+                return Err(Status::deadline_exceeded("timed out opening the stream"));
+            }
+        };
+        // Waiting may have marked a newer report as seen.
+        self.reports.mark_changed();
         let mut checking = check_later(channel.clone(), PATIENCE_IN_A_CROWD);
         let mut greeted = false;
         loop {
@@ -226,6 +255,7 @@ impl Uplink {
                     checking = check_later(channel.clone(), search.patience());
                     if !std::mem::replace(&mut greeted, true) {
                         search.leader.succeeded(member);
+                        search.rebuffs = Rebuffs::default();
                         search.members.note_leader(Some((member.clone(), message.leader_term)));
                         tracing::info!(member = %member.host, port = member.port, "connected to the leading coordinator");
                         self.shared.connected.send_replace(true);
@@ -242,7 +272,7 @@ impl Uplink {
                         self.send_due(&outbox, &mut pace)?;
                     }
                 }
-                checked = &mut checking, if !(greeted && pace.is_quiet() && search.members.is_standing_by()) => {
+                checked = &mut checking, if !(pace.is_quiet() && search.members.is_standing_by()) => {
                     checked?;
                     checking = check_later(channel.clone(), search.patience());
                 }

@@ -211,6 +211,7 @@ async fn open(address: &str, tls: Option<&TlsFiles>) -> Result<Channel, DialErro
     let failed = |what: String| DialError {
         what,
         refused: false,
+        is_busy: false,
     };
     let endpoint = Endpoint::from_shared(format!("http://{address}"))
         .map_err(|_| failed("invalid coordinator address: use host:port".to_owned()))?;

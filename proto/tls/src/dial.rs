@@ -34,6 +34,8 @@ pub struct DialError {
     pub what: String,
     /// Whether one side refused the other's certificate, so that a retry cannot help.
     pub refused: bool,
+    /// Whether the server took the connection and closed it, as it does beyond its limits.
+    pub is_busy: bool,
 }
 
 /// Where a new connection gets its certificate and CAs.
@@ -172,13 +174,16 @@ pub async fn presented_id(address: &str, live: &Live, limit: Duration) -> Option
 /// Turns a channel's error into a readable explanation.
 pub fn explain(error: &(dyn Error + 'static)) -> DialError {
     let mut deepest = error.to_string();
-    let mut next = Some(error);
+    let (mut next, mut is_busy) = (Some(error), false);
     while let Some(error) = next {
         if let Some(error) = error.downcast_ref::<rustls::Error>() {
             return of_rustls(error);
         }
         deepest = error.to_string();
         let inner = error.downcast_ref::<io::Error>();
+        is_busy |= inner.is_some_and(|it| {
+            [io::ErrorKind::UnexpectedEof, io::ErrorKind::ConnectionReset].contains(&it.kind())
+        });
         next = match inner {
             Some(error) if error.kind() == io::ErrorKind::UnexpectedEof => {
                 deepest = "the server closed the connection at once: it is stopping, has too many connections, or does not use TLS".to_owned();
@@ -192,14 +197,17 @@ pub fn explain(error: &(dyn Error + 'static)) -> DialError {
     DialError {
         what: deepest,
         refused: false,
+        is_busy,
     }
 }
 
 fn of_rustls(error: &rustls::Error) -> DialError {
-    let refused = |what: String| DialError {
+    let failure = |what: String, refused: bool| DialError {
         what,
-        refused: true,
+        refused,
+        is_busy: false,
     };
+    let refused = |what: String| failure(what, true);
     match error {
         rustls::Error::AlertReceived(alert) => refused(match alert {
             AlertDescription::CertificateRequired => {
@@ -220,14 +228,8 @@ fn of_rustls(error: &rustls::Error) -> DialError {
             other => format!("the server refused the connection: {other:?}"),
         }),
         rustls::Error::InvalidCertificate(why) => refused(of_certificate(why)),
-        rustls::Error::InvalidMessage(_) => DialError {
-            what: "the server does not use TLS".to_owned(),
-            refused: false,
-        },
-        other => DialError {
-            what: other.to_string(),
-            refused: false,
-        },
+        rustls::Error::InvalidMessage(_) => failure("the server does not use TLS".to_owned(), false),
+        other => failure(other.to_string(), false),
     }
 }
 
