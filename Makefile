@@ -51,26 +51,3 @@ long: ## [SUITE=name|list] [MINUTES=60]: the long test suites
 
 bench: ## [NAME=name|list]: a benchmark; it writes its table into the manual
 	$(scripts)/bench $(filter-out list,$(or $(NAME),router))
-
-# The names of release 0.3.0.
-old_suites := sim judge judge-router versions upgrade-mysql suites chaos soak router-soak fire fuzz \
-	$(addsuffix -test,findings upgrade restore movement streams follow hosts hosts-replace hosts-restore)
-old_benchmarks := $(addprefix bench-,coordinator failover sharding movement backup import)
-.PHONY: overview build-tools test-long test-all $(old_suites) $(old_benchmarks)
-
-overview: help
-
-build-tools:
-	$(scripts)/build --all
-
-test-long:
-	@tests/long/run clusters
-
-test-all:
-	@SUITES= tests/long/run $(or $(patsubst test-long,clusters,$(SUITES:-test=)),all)
-
-$(old_suites):
-	@tests/long/run $(@:-test=)
-
-$(old_benchmarks):
-	$(scripts)/bench $(@:bench-%=%)

@@ -56,26 +56,16 @@
           failed_when: false
           check_mode: false
 
-        - name: Ask whether vtctl is new enough for the gate
-          delegate_to: localhost
-          become: false
-          ansible.builtin.command:
-            argv: "{{ vitrail_vtctl + ['host', 'may-stop', '--what=agent', '--help'] }}"
-          register: gate_help
-          changed_when: false
-          failed_when: false
-          check_mode: false
-
         - name: Note whether the gate can be asked
           ansible.builtin.set_fact:
-            vitrail_has_gate: "{{ coordinator_list.rc == 0 and gate_help.rc == 0 }}"
+            vitrail_has_gate: "{{ coordinator_list.rc == 0 }}"
 
         # A restart may be what the coordinators need, and a controller need not reach their port, or have a valid certificate.
         - name: Warn that the gate cannot be asked
           when: not vitrail_has_gate
           ansible.builtin.debug:
             msg: >-
-              WARNING: the services restart in turn without `vtctl host may-stop`: {{ coordinator_list.stderr or 'this vtctl is too old' }}
+              WARNING: the services restart in turn without `vtctl host may-stop`: {{ coordinator_list.stderr }}
 
         - name: Choose the turn of the coordinator
           when: vitrail_restart_coordinator | default(false)

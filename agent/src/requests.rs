@@ -153,7 +153,7 @@ impl RequestHandler for Dispatcher {
             };
             Some(AgentAnswer {
                 id: request.id,
-                knows_workflows: true,
+                knows_workflows: vt_proto::FOR_PREVIOUS_RELEASE,
                 ..answer
             })
         })

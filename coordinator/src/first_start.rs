@@ -58,7 +58,7 @@ pub async fn find(me: &Introduction, dialer: &Dialer) -> anyhow::Result<FoundGro
     let mut told = String::new();
     loop {
         let (answers, leaders) = ask_all(me, dialer).await;
-        let why = match decide(me, format::UNASKED, &answers) {
+        let why = match decide(me, format::FOUNDING, &answers) {
             Decision::Begin {
                 cluster_id,
                 coordinators,
@@ -149,7 +149,7 @@ async fn join(
         cluster_id: cluster_id.to_owned(),
         member_id: me.member_id,
         directory_id: me.directory_id.clone(),
-        formats: format::UNASKED,
+        formats: format::NEWEST,
     };
     let mut why = format!("{cluster_id} has no leader now");
     for leader in leaders {

@@ -59,7 +59,7 @@ pub fn alone(config: &Config, directory_id: &str) -> Coordinator {
         address: config.members[&config.member_id].clone(),
         directory_id: directory_id.to_owned(),
         standing: Standing::Voter,
-        formats: format::UNASKED,
+        formats: format::NEWEST,
     }
 }
 

@@ -245,8 +245,6 @@ mod tests {
                 primary: None,
                 replicas: Vec::new(),
                 candidate: None,
-                knows_users: false,
-                has_keyspace_accounts: false,
                 atomic_commits: Default::default(),
                 lineage: 0,
                 busy: Vec::new(),

@@ -201,7 +201,6 @@ words! {
         ShardsDiffer = "shards-differ",
         ProgramUnsafe = "program-unsafe",
         CommitTorn = "commit-torn",
-        SharedAccount = "shared-account",
         CoordinatorMissing = "coordinator-missing",
         CertificateSoon = "certificate-soon",
         ClockOff = "clock-off",

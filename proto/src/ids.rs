@@ -67,13 +67,6 @@ fn check_keyspace(text: &str) -> Result<(), NameError> {
     })
 }
 
-impl KeyspaceName {
-    /// Whether Vitrail's first version would refuse the name: it allowed up to 24 lowercase letters, digits and `_`.
-    pub fn is_wide(&self) -> bool {
-        check_name("keyspace", &self.0, "_").is_err()
-    }
-}
-
 macro_rules! name {
     ($(#[$doc:meta])* $name:ident, $kind:literal, $extra:literal) => {
         name! { $(#[$doc])* $name, |text| check_name($kind, text, $extra) }

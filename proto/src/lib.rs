@@ -66,6 +66,10 @@ fn hex(bytes: &[u8]) -> String {
     bytes.iter().map(|b| format!("{b:02x}")).collect()
 }
 
+/// The value of the flags that only release 0.4.0 still reads. It takes a peer without one for an older release: its
+/// routers would then run every user's statements with all rights. Reserve the flags' numbers in the release after 0.5.0.
+pub const FOR_PREVIOUS_RELEASE: bool = true;
+
 /// The gRPC metadata key in which a follower gives the leader's address.
 pub const LEADER_KEY: &str = "vitrail-leader";
 /// The gRPC metadata key that is `true` if the request may be retried with the same request id.

@@ -226,10 +226,6 @@ pub struct Report {
     pub mysql_version: Option<u32>,
     /// Transactions whose commit is in progress. `None` if mysqld does not respond or the agent does not report them.
     pub committing: Option<GtidSet>,
-    /// The agent creates a MySQL account for each user in the topology. Some accounts may not exist yet.
-    pub knows_users: bool,
-    /// The agent creates an account for each keyspace, and grants rights on tables.
-    pub has_keyspace_accounts: bool,
     pub atomic_commits: crate::wire::AtomicCommits,
     /// The first few non-InnoDB tables, whose rows a clone does not copy, as `schema.table (ENGINE)`.
     pub not_copied: Vec<String>,
@@ -247,7 +243,7 @@ pub struct Report {
     pub followed: Option<Followed>,
     /// The progress of the agent's backup, archive and restore tasks. `None` until it is given some.
     pub tasks: Option<Box<TaskReports>>,
-    /// The progress of the workflows that the agent runs. `None` if the agent is too old to run workflows.
+    /// The progress of the workflows that the agent runs.
     pub workflows: Option<Box<crate::wire::WorkflowReports>>,
     /// The next report may come this much later than usual, unless something changes.
     pub quiet_ms: u64,
@@ -290,8 +286,6 @@ impl Report {
             stop_asked: false,
             mysql_version: None,
             committing: None,
-            knows_users: false,
-            has_keyspace_accounts: false,
             atomic_commits: Default::default(),
             not_copied: Vec::new(),
             lacks_rows: false,

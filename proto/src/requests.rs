@@ -2,8 +2,6 @@
 
 use std::collections::VecDeque;
 
-pub mod legacy;
-
 /// The callers that wait for an answer on one stream. Each has its own timeout. When the table is full the oldest is
 /// dropped, so that a peer that never answers does not block new requests.
 #[derive(Debug)]

@@ -146,10 +146,6 @@ pub struct ReplicaSetRoute {
     pub replicas: Vec<ReplicaRoute>,
     /// The tablet that will soon be primary of the next epoch. Routers connect to it in advance.
     pub candidate: Option<TabletAlias>,
-    /// The servers have an account for each user in the topology, so routers log in as the client's own user.
-    pub knows_users: bool,
-    /// The replica set's servers have the accounts of [`User::of_keyspace`].
-    pub has_keyspace_accounts: bool,
     /// The last epoch in which a restore or an accepted data loss set the data back; zero if that never happened.
     pub lineage: u64,
     pub atomic_commits: crate::wire::AtomicCommits,

@@ -74,11 +74,6 @@ impl AlterTable {
         ];
         all.concat().join("; ")
     }
-
-    /// Whether the record has fields that release 0.3.0 does not know.
-    pub fn has_ties(&self) -> bool {
-        self.hides_tables || !self.further_statements.is_empty() || !self.related_tables.is_empty()
-    }
 }
 
 /// A keyspace's shards and vschema before and after it is sharded. `workflows.proto` describes the fields.

@@ -72,10 +72,6 @@ pub fn report(
         stop_asked: observed.stop_asked,
         mysql_version: server.and_then(|server| server.version),
         committing: server.and_then(|server| server.committing.clone()),
-        // `knows_users` is true even if accounts cannot be created. Otherwise routers would run all statements with
-        // their own, fully privileged account.
-        knows_users: true,
-        has_keyspace_accounts: true,
         atomic_commits: match server.and_then(|server| server.version) {
             Some(version) if version < MYSQL_VERSION_MIN => AtomicCommits::Unsupported,
             // The task that checks the tables for atomic commits later changes this to `Ready`.

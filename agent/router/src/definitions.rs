@@ -269,16 +269,8 @@ pub async fn send_change(
         .elsewhere
         .as_ref()
         .ok_or_else(|| refused("this router has no coordinator".to_owned()))?;
-    if !leader
-        .ask_within(question, CHANGE_TIME_MAX)
-        .await
-        .map_err(|why| refused(why.to_string()))?
-        .is_done
-    {
-        return Err(refused(
-            "the leading coordinator runs an older version: upgrade it".to_owned(),
-        ));
-    }
+    let answered = leader.ask_within(question, CHANGE_TIME_MAX).await;
+    answered.map_err(|why| refused(why.to_string()))?;
     // The change has succeeded, even if this wait times out.
     await_routing(worker, |it| vschema(it) != before).await;
     Ok(())

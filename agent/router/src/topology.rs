@@ -250,8 +250,6 @@ pub(crate) mod tests {
                 primary: Some(primary),
                 replicas: Vec::new(),
                 candidate: None,
-                knows_users: false,
-                has_keyspace_accounts: false,
                 atomic_commits: Default::default(),
                 lineage: 0,
                 busy: Vec::new(),

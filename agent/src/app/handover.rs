@@ -159,7 +159,7 @@ impl Successor {
 fn call(data_dir: &Path) -> anyhow::Result<(net::UnixStream, String)> {
     let stream = net::UnixStream::connect(data_dir.join(SOCKET_FILE)).with_context(|| {
         format!(
-            "no agent in {} can hand over: it is not running, or is too old for that; start or restart it the usual way",
+            "no agent in {} can hand over: it is not running; start it the usual way",
             data_dir.display()
         )
     })?;

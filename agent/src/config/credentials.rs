@@ -14,7 +14,7 @@ use super::{check_secret_permissions, read_table, section::Section};
 
 /// The longest password that CHANGE REPLICATION SOURCE TO accepts.
 const REPLICATION_PASSWORD_LENGTH_MAX: usize = 32;
-/// A placeholder for the passwords that a router-only host does not need. Earlier releases require an entry.
+/// A placeholder for the passwords that a router-only host does not need.
 const UNUSED: &str = "unused";
 
 /// One account's section of the credentials file.

@@ -205,11 +205,7 @@ impl Account {
         let is_administrator = user.rights_everywhere().admin;
         account.hides_monitoring = !is_administrator && account.everywhere.contains("SELECT");
         let has = |right: fn(&Rights) -> bool| user.grants.values().any(right);
-        // Writers need XA_RECOVER_ADMIN while routers of release 0.3 remain, which send XA RECOVER with the user's
-        // account.
-        let mut sets = snapshot.replica_sets.iter();
-        let has_old_routers = sets.any(|it| !it.has_keyspace_accounts);
-        if is_administrator || has_old_routers && has(|it| it.write || it.admin) {
+        if is_administrator {
             account.everywhere.insert(XA.to_owned());
         }
         // Grant access to the internal tables that routers use in a user's transaction, for atomic commits,

@@ -169,8 +169,6 @@ mod tests {
             primary: Some(("e-1".parse().unwrap(), endpoint(1))),
             replicas: replicas.map(replica).into(),
             candidate: None,
-            knows_users: true,
-            has_keyspace_accounts: true,
             atomic_commits: Default::default(),
             lineage: 0,
             busy: Vec::new(),

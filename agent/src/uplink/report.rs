@@ -284,9 +284,7 @@ impl Uplink {
 
     fn take(&self, mut message: CoordinatorMessage, outbox: &Outbox) {
         if let Some(request) = message.request.take() {
-            self.answer(*request, false, outbox);
-        } else if let Some(request) = message.legacy_request.take() {
-            self.answer(request.into(), true, outbox);
+            self.answer(*request, outbox);
         }
         match read(message) {
             Ok(Some(arrival)) => self.hand_over(arrival),
@@ -314,20 +312,15 @@ impl Uplink {
     }
 
     /// Answers a request in a separate task, so that reports continue if the disk hangs.
-    fn answer(&self, request: AgentRequest, is_legacy: bool, outbox: &Outbox) {
+    fn answer(&self, request: AgentRequest, outbox: &Outbox) {
         let answering = self.requests.clone().answer(request, Stream::Tablet);
         let (outbox, cluster_id) = (outbox.clone(), self.shared.cluster_id.borrow().clone());
         tokio::spawn(async move {
-            let answer = answering.await?;
-            let mut message = AgentMessage {
+            let message = AgentMessage {
                 cluster_id,
+                answer: Some(Box::new(answering.await?)),
                 ..AgentMessage::default()
             };
-            if is_legacy {
-                message.legacy_answer = Some(answer.into());
-            } else {
-                message.answer = Some(Box::new(answer));
-            }
             // The stream may have ended meanwhile.
             outbox.send(message).await.ok()
         });
@@ -364,7 +357,7 @@ impl Uplink {
         let message = AgentMessage {
             cluster_id: self.shared.cluster_id.borrow().clone(),
             report: Some(report.into()),
-            knows_requests: true,
+            knows_requests: vt_proto::FOR_PREVIOUS_RELEASE,
             ..AgentMessage::default()
         };
         outbox
@@ -383,7 +376,7 @@ fn check_later(channel: Channel, patience: Duration) -> BoxFuture<'static, Resul
             client.await_leadership(AwaitLeadershipRequest::default()),
             Instant::now(),
         );
-        // An error is an answer too: older coordinators do not know the call, and a broken connection ends the stream.
+        // An error is an answer too: a broken connection ends the stream.
         match timeout(patience, call).await {
             // The check was left waiting while the tablet was quiet, or this process was paused.
             Err(_) if began.elapsed() < 2 * patience => {

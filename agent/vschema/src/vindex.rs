@@ -30,7 +30,7 @@ pub use params::Params;
 pub use unicode::collated::fold as fold_text;
 pub use value::Value;
 
-/// The only vindex type that Vitess lacks. Releases before 0.4.0 do not know it either.
+/// The only vindex type that Vitess lacks.
 pub const TEXT_XXHASH: &str = "text_xxhash";
 
 /// Why a vindex definition is invalid.

@@ -316,9 +316,8 @@ impl Health {
     fn store(&mut self, alias: TabletAlias, tablet: TabletHealth) -> Heard {
         let before = self.tablets.get(&alias);
         let old = before.map(|before| service(&before.report));
-        let abilities = |it: &Report| (it.knows_users, it.has_keyspace_accounts, it.atomic_commits);
         let changes_abilities =
-            before.is_some_and(|it| abilities(&it.report) != abilities(&tablet.report));
+            before.is_some_and(|it| it.report.atomic_commits != tablet.report.atomic_commits);
         let new = service(&tablet.report);
         let spoke = !self.silent.remove(&alias);
         let mut key = (before.map_or(0, |it| it.silent_since_ms), alias.clone());

@@ -21,9 +21,8 @@ use crate::{
     },
     health::Health,
     log::{
-        checks::{CALLER_BYTES_MAX, a_home, list, missing, refuse, the_set, whole},
+        checks::{a_home, list, missing, refuse, the_set, whole},
         command::{Change, Command, RecordKey, RecordValue},
-        format,
         pending_schema::is_under_way,
         refusal::Refusal,
         set_members::SetMembers,
@@ -39,7 +38,6 @@ pub mod cells;
 pub mod coordinators;
 mod drains;
 pub mod follows;
-mod formats;
 mod holds;
 pub mod join;
 mod lost;
@@ -62,10 +60,8 @@ pub mod ways_back;
 pub mod workflows;
 
 pub use crate::log::checks::{TEXT_BYTES_MAX, known_keyspace};
-pub use crate::publish::lost_ids::SEQUENCES_UNCHECKED;
 pub use attempt::{Attempt, Plan, plan};
 pub use drains::{check_exclusive_drain, set_drained};
-pub use formats::within_format;
 pub use holds::set_hold;
 pub use lost::forget_lost;
 pub use prepared::{end_prepared, holder};
@@ -85,13 +81,6 @@ pub const PENDING_MAX: usize = 100;
 
 fn command(request_id: &str, changes: Vec<Change>, event: AuditEvent) -> Command {
     Command::new(request_id.to_owned(), changes, vec![event])
-}
-
-/// Wraps a refusal in a command, so that it is stored under the request id. A delayed earlier attempt of the request
-/// then cannot take effect after the caller was told that it failed. None while any member lacks support for this.
-pub(crate) fn refused(state: &State, request_id: &str, refusal: &Refusal) -> Option<Command> {
-    let understood = state.format >= format::REFUSALS;
-    understood.then(|| Command::refusal(request_id.to_owned(), refusal.clone()))
 }
 
 fn event(now: Now, kind: EventKind, key: &RecordKey, message: String) -> AuditEvent {
@@ -338,9 +327,6 @@ pub fn set_durability(
 ) -> Result<Command, Refusal> {
     let record = the_set(state, Some(set))?;
     let old = &record.value;
-    if state.format < format::RAISING {
-        return refuse("some coordinators are of an older version that cannot change policies: upgrade them first".to_owned());
-    }
     let Durability::SemiSync {
         acks: before,
         cross_cell: was_cross_cell,

@@ -134,10 +134,10 @@ struct Stage {
 
 impl Stage {
     /// A leader of an empty cluster.
-    fn empty(format: u32) -> Self {
+    fn empty() -> Self {
         let state = State {
             cluster_id: "test".to_owned(),
-            format,
+            format: format::NEWEST,
             ..State::default()
         };
         let mut stage = Self {
@@ -156,12 +156,7 @@ impl Stage {
 
     /// Sets of three tablets, each stable in epoch 1 with its first tablet as primary.
     fn stable(sets: u32) -> Self {
-        Self::empty(format::FIRST).with_stable(sets)
-    }
-
-    /// One stable replica set of three tablets, in a group of this format.
-    fn stable_in(format: u32) -> Self {
-        Self::empty(format).with_stable(1)
+        Self::empty().with_stable(sets)
     }
 
     fn with_stable(self, sets: u32) -> Self {

@@ -298,12 +298,7 @@ impl wire::admin_server::Admin for Admin {
             let (state, health) = (core.state(), core.health());
             intent::delete_tablet(state, health, &alias, accept_loss, id, now)
         };
-        let Written { revision, command } = self.write(request.request_id, make).await?;
-        let warnings = (command.iter().flat_map(|it| &it.events))
-            .filter(|it| it.message.ends_with(intent::SEQUENCES_UNCHECKED))
-            .map(|_| intent::SEQUENCES_UNCHECKED.to_owned())
-            .collect();
-        Ok(Response::new(wire::WriteResponse { revision, warnings }))
+        answer(self.write(request.request_id, make).await?)
     }
 
     async fn set_durability(

@@ -13,7 +13,7 @@ use vt_proto::{
     report::{QUIET_MS, Report},
     wire::{
         AgentAnswer, AgentMessage, AgentRequest, AwaitLeadershipRequest, AwaitLeadershipResponse,
-        CoordinatorMessage, LegacyRequest, agent_uplink_server::AgentUplink,
+        CoordinatorMessage, agent_uplink_server::AgentUplink,
     },
 };
 
@@ -50,7 +50,6 @@ impl AgentUplink for AgentServices {
                 status,
                 incoming: request.into_inner(),
                 outgoing,
-                knows_requests: false,
                 sent: Orders::default(),
             };
             link.run()
@@ -80,8 +79,6 @@ struct Link {
     status: watch::Receiver<NodeStatus>,
     incoming: Streaming<AgentMessage>,
     outgoing: Outgoing<CoordinatorMessage>,
-    /// Whether the agent can answer the leader's requests. Agents of earlier releases cannot.
-    knows_requests: bool,
     sent: Orders,
 }
 
@@ -205,13 +202,11 @@ impl Link {
 
     fn request(&self, request: Box<AgentRequest>) -> CoordinatorMessage {
         let status = self.status.borrow();
-        let legacy_request = LegacyRequest::of(&request).filter(|_| !self.knows_requests);
         CoordinatorMessage {
             cluster_id: status.cluster_id.clone(),
             leader_term: status.term,
             desired: None,
-            request: legacy_request.is_none().then_some(request),
-            legacy_request,
+            request: Some(request),
             pace: self.sent.pace.into(),
         }
     }
@@ -221,9 +216,7 @@ impl Link {
         let message = self.incoming.message().await?;
         let message = message.ok_or_else(|| Status::cancelled("the agent has ended its stream"))?;
         require_cluster(&self.status.borrow(), &message.cluster_id)?;
-        self.knows_requests |= message.knows_requests;
-        let legacy_answer = message.legacy_answer.map(|it| Box::new(it.into()));
-        match (message.report, message.answer.or(legacy_answer)) {
+        match (message.report, message.answer) {
             (Some(report), _) => {
                 let report =
                     Report::try_from(report).map_err(|error| error::of_conversion(&error))?;

@@ -18,7 +18,7 @@ use crate::node::{Handle, NodeStatus};
 /// How long to wait for a router. Routers connect to a new leader within about a second.
 const JOIN_TIME_MAX: Duration = Duration::from_secs(2);
 const JOIN_PAUSE: Duration = Duration::from_millis(100);
-/// The time limit of the check. `vtctl` of release 0.3 waits 10 s for an answer.
+/// The time limit of the check. `vtctl` waits longer for an answer.
 const CHECK_TIME_MAX: Duration = Duration::from_secs(6);
 /// The time limit grows by one second for every this many bytes of vschema.
 const BYTES_PER_SECOND: usize = 10_000;

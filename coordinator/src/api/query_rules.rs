@@ -61,7 +61,7 @@ pub(super) async fn list(
                     *listed.affected.entry(id).or_default() += count;
                 }
             }
-            _ => listed.too_old.push(told.router),
+            _ => listed.silent.push(told.router),
         }
     }
     Ok(listed)

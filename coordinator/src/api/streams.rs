@@ -131,7 +131,7 @@ impl Streams {
         };
         let answer = timeout(limit, answered).await.map_err(|_| {
         Status::failed_precondition(format!(
-            "the agent of {alias} did not answer within {} s: its disk hangs, or its version is too old for this request",
+            "the agent of {alias} did not answer within {} s: its disk may hang, or its release may lack this request",
             limit.as_secs()
         ))
     })?;

@@ -136,7 +136,7 @@ impl Survey {
         };
         let is_previous = |name: &str| name.ends_with(vt_proto::inspection::PREVIOUS_ROUTER);
         ActivityView {
-            only_previous: true,
+            only_previous: vt_proto::FOR_PREVIOUS_RELEASE,
             ..merged(self.routers.ask(What::Inspect(wanted), is_previous).await)
         }
     }
@@ -152,7 +152,6 @@ impl Survey {
             load: view.load,
             keyspaces: view.keyspaces.clone(),
             routers: view.routers,
-            routers_with_keyspaces: view.routers_with_keyspaces,
             silent: view.silent.clone(),
             unknown_lock_waits: view.unknown_lock_waits.clone(),
             ..ActivityView::default()
@@ -206,7 +205,7 @@ impl Survey {
             .filter_map(|it| it.answer?.inspection);
         inspections.next().map(|it| it.logs).ok_or_else(|| {
             Status::failed_precondition(format!(
-                "the agent of {tablet} does not answer, or is too old to send logs: run `journalctl -u 'vt-*'` on its host"
+                "the agent of {tablet} does not answer: run `journalctl -u 'vt-*'` on its host"
             ))
         })
     }
@@ -232,7 +231,6 @@ fn merged(answers: AgentAnswers) -> ActivityView {
             sum.clients += load.clients;
             sum.held += load.held;
             view.routers += 1;
-            view.routers_with_keyspaces += u32::from(inspection.reports_keyspaces);
         }
         for kind in inspection.statements {
             let key = (

@@ -28,14 +28,13 @@ use vt_proto::{
     convert::parse,
     ids::KeyspaceName,
     wire::{
-        self, SchemaChangeMethod as Method, WorkflowAction as Action,
-        WorkflowCheckResult as Checked, agent_request::What, start_workflow_request,
-        workflows_server,
+        self, WorkflowAction as Action, WorkflowCheckResult as Checked, agent_request::What,
+        start_workflow_request, workflows_server,
     },
     workflow::{Kind, Phase, Workflow},
 };
 
-use self::checks::{Question, SETTINGS_UNKNOWN, TOO_OLD, merge, questions, statements_of};
+use self::checks::{Question, merge, questions, statements_of};
 use super::{
     caller,
     definitions::{self, Change},
@@ -148,23 +147,9 @@ impl Workflows {
             order,
         } in questions
         {
-            if order.is_none() {
-                all.warnings
-                    .push(format!("the agent of {primary} {TOO_OLD}"));
-                continue;
-            }
-            let what = What::CheckWorkflow(wire::WorkflowCheck { order });
-            let mut checked = match self.streams.ask(&primary, what).await {
-                Err(status) if status.message().ends_with(SETTINGS_UNKNOWN) => Checked {
-                    // With `Online` the caller tries a workflow and gets this error, instead of running blocking DDL.
-                    method: Method::Online.into(),
-                    problems: vec![format!(
-                        "the agent of {primary} is too old to copy a table with the session's settings; upgrade it, or choose the strategy direct"
-                    )],
-                    ..Checked::default()
-                },
-                answer => answer?.workflow_check.unwrap_or_default(),
-            };
+            let what = What::CheckWorkflow(wire::WorkflowCheck { order: Some(order) });
+            let answer = self.streams.ask(&primary, what).await?;
+            let mut checked = answer.workflow_check.unwrap_or_default();
             if needs_room {
                 let bytes = checked.bytes;
                 let look = move |core: &Core, _: &NodeStatus| {
@@ -191,7 +176,7 @@ impl Workflows {
             order,
         } in questions
         {
-            let what = What::CheckWorkflow(wire::WorkflowCheck { order });
+            let what = What::CheckWorkflow(wire::WorkflowCheck { order: Some(order) });
             let answer = self.streams.ask(&primary, what).await?;
             let is_target = new.as_move().is_some_and(|it| it.to == set);
             both[usize::from(is_target)] = answer.workflow_check.unwrap_or_default();
@@ -200,16 +185,12 @@ impl Workflows {
             .await
     }
 
-    /// Fails if a router is too old: after a workflow's switch it would send prepared statements to the first shard.
+    /// Fails if a router does not answer: it would miss the workflow's switch.
     async fn check_routers(&self) -> Result<(), Status> {
         let answers = definitions::await_routers(&self.routers, 0).await;
-        let old = answers
-            .answers
-            .iter()
-            .find(|it| it.answer.as_ref().is_some_and(|it| !it.knows_workflows));
-        match old.map(|it| &it.router).or(answers.silent.first()) {
+        match answers.silent.first() {
             Some(router) => Err(Status::failed_precondition(format!(
-                "router {router} is too old for workflows, or does not answer: upgrade or stop it"
+                "router {router} does not answer: restart or stop it"
             ))),
             None => Ok(()),
         }
@@ -263,13 +244,7 @@ impl Workflows {
                 .and_then(|it| questions(core, &it))
                 .unwrap_or_default())
         });
-        let mut checked = self.check(asked.await?, false).await?;
-        let has_old_agent = checked.warnings.iter().any(|it| it.ends_with(TOO_OLD));
-        if checked.method() == Method::Online && has_old_agent {
-            checked.set_method(Method::Blocking);
-            checked.problems.append(&mut checked.warnings);
-        }
-        Ok(checked)
+        self.check(asked.await?, false).await
     }
 
     /// The id of the workflow that an earlier attempt of this request has started.

@@ -184,21 +184,8 @@ where
     F: Fn(&Core, &str, Now) -> Result<Command, Refusal>,
 {
     super::require_leader(status)?;
-    let make = || {
-        let made = make(core, &attempt.request_id, status.now)?;
-        within_format(core, status, made).map(|command| signed(command, call))
-    };
+    let make = || make(core, &attempt.request_id, status.now).map(|it| signed(it, call));
     Ok(intent::plan(core.state(), attempt, make))
-}
-
-/// Adds to a command the changes that raise the group's log format, if it needs a newer one.
-pub(super) fn within_format(
-    core: &Core,
-    status: &NodeStatus,
-    command: Command,
-) -> Result<Command, Refusal> {
-    let understood = |id| status.members.iter().find(|it| it.id == id)?.formats;
-    intent::within_format(core.state(), core.health(), understood, command)
 }
 
 /// The request id for one attempt. Each needs its own, because a retry with the same id gets the stored conflict.

@@ -43,7 +43,10 @@ pub async fn agents(State(console): State<Arc<Console>>) -> Response {
     };
     respond(match console.answer(request).await {
         Ok(page) if page.status == 200 => Ok(page.html),
-        Ok(_) => Err("the leading coordinator runs an older version: upgrade it".to_owned()),
+        Ok(page) => Err(format!(
+            "the leading coordinator has answered with status {}",
+            page.status
+        )),
         Err(status) => Err(status.message().to_owned()),
     })
 }

@@ -159,28 +159,6 @@ fn the_directory_of_another_member_is_refused() {
 }
 
 #[test]
-fn a_data_directory_in_storage_format_1_is_upgraded() {
-    let directory = tempfile::tempdir().unwrap();
-    let mut expected = Stored::default();
-    life().iter().for_each(|batch| expected.apply(batch));
-    let old = expected.clone();
-    let sled = Contained::open(&directory.path().join("raft")).unwrap();
-    let written = sled.call(move |tree| tree.write_format_1("1", "demo-1", &old));
-    written.unwrap();
-    drop(sled);
-    for _ in 0..2 {
-        let mut storage = open(directory.path());
-        assert_eq!(storage.identity().cluster_id.as_deref(), Some("demo-1"));
-        assert_eq!(storage.load().unwrap(), expected);
-        let next = entries(104..=105, 7);
-        storage.persist(&next).unwrap();
-        expected.apply(&next);
-    }
-    let outcome = DiskStorage::open(directory.path(), 2);
-    assert!(matches!(outcome, Err(StorageError::Foreign { .. })));
-}
-
-#[test]
 fn a_newer_storage_format_is_refused_and_the_error_names_it() {
     let directory = tempfile::tempdir().unwrap();
     drop(open(directory.path()));

@@ -22,8 +22,6 @@ use super::{
     sled::{Contained, Label, Running, SledError},
 };
 
-/// The old format that kept the log in sled. It is converted at startup.
-const FORMAT_IN_SLED: u32 = 1;
 const LOG: &str = "log";
 /// The temporary name of the log's folder, until the directory's format and identity have been written.
 const NEW_LOG: &str = "log.new";
@@ -394,23 +392,13 @@ impl At {
         }
     }
 
-    /// Brings the directory to the current format: initializes it, converts it, or finishes a step cut by a crash.
+    /// Initializes a new directory, or finishes doing so after a crash.
     fn prepare(&self, sled: &Contained, label: Label) -> Result<Label, StorageError> {
         let has_log = self.data_dir.join(LOG).exists();
         let lost = |file: &str, what: &str| self.damaged(self.data_dir.join(file), what.to_owned());
         match label.format {
             None if has_log => Err(lost(SLED, "it is empty, but a log exists")),
-            None => self.begin(sled, label, &Stored::default()),
-            Some(FORMAT_IN_SLED) if has_log => Err(lost(
-                LOG,
-                "it continues a newer snapshot than the stored one",
-            )),
-            Some(FORMAT_IN_SLED) => {
-                self.check_member(&label)?;
-                let stored = sled.call(|tree| tree.read_format_1());
-                let stored = stored.map_err(|error| self.sled(error))?;
-                self.begin(sled, label, &stored)
-            }
+            None => self.begin(sled),
             Some(log::FORMAT) => {
                 self.check_member(&label)?;
                 let new_log = self.data_dir.join(NEW_LOG);
@@ -439,50 +427,29 @@ impl At {
     }
 
     /// Writes the log to a temporary folder, then stores the format and identity in sled, then renames the folder.
-    fn begin(&self, sled: &Contained, old: Label, stored: &Stored) -> Result<Label, StorageError> {
+    fn begin(&self, sled: &Contained) -> Result<Label, StorageError> {
         let label = Label {
             format: Some(log::FORMAT),
-            cluster: old.cluster,
+            cluster: None,
             member: self.member_id.to_string(),
             directory: format!("{:032x}", rand::random::<u128>()),
         };
-        let snapshot = match stored.snapshot.clone() {
-            Some(snapshot) => {
-                let name = sled.call(move |tree| tree.write_snapshot(&snapshot));
-                Some(name.map_err(|error| self.sled(error))?)
-            }
-            None => None,
-        };
         let record = LogRecord {
-            hard_state: Some(stored.hard_state),
-            snapshot,
+            hard_state: Some(Default::default()),
             reset: true,
-            start: Some(to_position(stored.start)),
-            entries: Vec::new(),
+            start: Some(to_position(LogStart::default())),
+            ..LogRecord::default()
         };
         let path = self.data_dir.join(NEW_LOG);
         let io = |error| self.io(&path, error);
         fs::create_dir_all(&path).map_err(io)?;
         let folder = Box::new(RealFolder(path.clone()));
-        drop(
-            Log::create(
-                folder,
-                &label.directory,
-                log::SIZES,
-                &record,
-                &stored.entries,
-            )
-            .map_err(io)?,
-        );
+        drop(Log::create(folder, &label.directory, log::SIZES, &record).map_err(io)?);
         sync_names(&self.data_dir).map_err(io)?;
         let written = label.clone();
         let written = sled.call(move |tree| tree.set_label(&written));
         written.map_err(|error| self.sled(error))?;
         self.name_log()?;
-        if old.format == Some(FORMAT_IN_SLED) {
-            let removed = sled.call(|tree| tree.remove_format_1());
-            removed.map_err(|error| self.sled(error))?;
-        }
         Ok(label)
     }
 

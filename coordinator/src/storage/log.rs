@@ -111,13 +111,12 @@ pub(super) struct Log {
 }
 
 impl Log {
-    /// Creates a log with this first record and these entries, replacing everything in the folder.
+    /// Creates a log with this first record, replacing everything in the folder.
     pub(super) fn create(
         folder: Box<dyn Folder>,
         directory_id: &str,
         sizes: Sizes,
         record: &LogRecord,
-        entries: &[RaftEntry],
     ) -> io::Result<Self> {
         for name in folder.names()? {
             folder.remove(&name)?;
@@ -145,7 +144,7 @@ impl Log {
             acknowledged,
             buffer: Vec::new(),
         };
-        log.append(record, entries)?;
+        log.append(record, &[])?;
         log.acknowledged.sync()?;
         Ok(log)
     }

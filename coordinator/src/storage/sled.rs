@@ -18,7 +18,6 @@ use vt_proto::wire::{RaftSnapshot, SnapshotName};
 use self::pieces::Pieces;
 
 mod contained;
-pub(super) mod format_1;
 mod pieces;
 
 pub(super) use contained::{Contained, Running};
@@ -170,7 +169,7 @@ impl Tree {
         RaftSnapshot::decode(value.as_slice()).map_err(|_| missing())
     }
 
-    /// Removes all snapshots except this one, and the leftovers of an earlier format.
+    /// Removes all snapshots except this one.
     pub(super) fn remove_others(&self, name: &SnapshotName) -> Result<(), SledError> {
         let mut batch = ::sled::Batch::default();
         let kept = state_key(name);

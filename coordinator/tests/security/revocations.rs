@@ -8,23 +8,14 @@ fn id_of(files: &TlsFiles) -> String {
     files.load().unwrap().leaf.identity.id.to_string()
 }
 
-/// Revokes a certificate, retrying until the leader knows which formats the members understand.
 async fn revoke(operator: &Channel, id: &str, force: bool) -> Result<(), Status> {
     let request = RevokeRequest {
         id: id.to_owned(),
         force,
         ..RevokeRequest::default()
     };
-    let answered = eventually("all members have joined", async || {
-        let answer = CertificatesClient::new(operator.clone())
-            .revoke(request.clone())
-            .await;
-        let is_early = answer
-            .as_ref()
-            .is_err_and(|it| it.message().contains("too old"));
-        (!is_early).then_some(answer.map(drop))
-    });
-    answered.await.unwrap()
+    let mut client = CertificatesClient::new(operator.clone());
+    client.revoke(request).await.map(drop)
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -152,8 +152,7 @@ pub async fn ask_previous(arguments: &RoutersArguments, global: &Global) -> Acti
         )
     };
     match asked.await {
-        Ok(view) if view.only_previous => view,
-        Ok(_) => ActivityView::default(),
+        Ok(view) => view,
         Err(error) => {
             output::note(&format!(
                 "skipping the routers of replaced agents: {error:#}"

@@ -15,13 +15,13 @@ use crate::views::{backup, endpoint, tablet::kind_text, unless_empty};
 pub mod check;
 
 /// The value of `format`, the first line of a topology document.
-pub const FORMAT: &str = "vitrail-topology-1";
-/// The format of a document that has backup records or failover holds.
-pub const FORMAT_WITH_BACKUPS: &str = "vitrail-topology-2";
-/// The format of a document that has workflows.
-pub const FORMAT_WITH_WORKFLOWS: &str = "vitrail-topology-3";
-/// The format of a document that has revocations, query rules, policies for cells, table-level rights or a way back.
-pub const FORMAT_WITH_REVOCATIONS: &str = "vitrail-topology-4";
+pub const FORMAT: &str = "vitrail-topology-4";
+/// The formats that earlier releases wrote. They have fewer kinds of records.
+const EARLIER_FORMATS: [&str; 3] = [
+    "vitrail-topology-1",
+    "vitrail-topology-2",
+    "vitrail-topology-3",
+];
 
 /// All records of a cluster at one revision.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -246,31 +246,6 @@ impl Topology {
             if let Some(value) = record.value.and_then(|value| value.value) {
                 topology.add(record.revision, value);
             }
-        }
-        if !topology.holds.is_empty()
-            || !topology.follows.is_empty()
-            || !topology.stores.is_empty()
-            || !topology.backup_policies.is_empty()
-        {
-            FORMAT_WITH_BACKUPS.clone_into(&mut topology.format);
-        }
-        if !topology.workflows.is_empty()
-            || topology
-                .keyspaces
-                .values()
-                .any(|it| it.online_ddl || !it.transaction_mode.is_empty())
-        {
-            FORMAT_WITH_WORKFLOWS.clone_into(&mut topology.format);
-        }
-        let mut places = topology.users.values().flat_map(|it| it.grants.keys());
-        if !topology.revocations.is_empty()
-            || !topology.ways_back.is_empty()
-            || !topology.query_rules.is_empty()
-            || !topology.cell_policies.is_empty()
-            || !topology.preferred_cells.is_empty()
-            || places.any(|it| it.contains('.'))
-        {
-            FORMAT_WITH_REVOCATIONS.clone_into(&mut topology.format);
         }
         topology
     }

@@ -21,10 +21,10 @@ messages! {
         replication, super_read_only, semi_sync_source, semi_sync_replica, revoked, fenced, demoted,
         prepared, serving, amnesiac, awaits_copy, schema_results, lacks_schemas, blocked, disk_free_bytes, silent,
         confirmed, locked_out, write_probe, disk_probe, lost, lost_left_out, stop_asked,
-        mysql_version, committing, knows_users, has_keyspace_accounts, atomic_commits, not_copied,
+        mysql_version, committing, atomic_commits, not_copied,
         lacks_rows, starved, load, lock_queue, differing_tables, followed, tasks with understood,
         workflows, quiet_ms,
-    }
+    } + [knows_users, has_keyspace_accounts]
     Replication {
         io, sql, source, heartbeat_age_ms, lag_ms, error, source_uuid, stuck, applier_error,
     }

@@ -93,12 +93,12 @@ macro_rules! nested {
 /// the order of the list, and the compiler refuses a list that omits one.
 ///
 /// `replica_set as set` is a field that has another name in the struct. `host with not_empty` is read by that function
-/// instead of [`Field::from_wire`].
+/// instead of [`Field::from_wire`]. The flags after `+` are only in the message: see [`crate::FOR_PREVIOUS_RELEASE`].
 macro_rules! messages {
-    ($($name:ident { $($field:ident $(as $own:ident)? $(with $read:ident)?),+ $(,)? })+) => {$(
+    ($($name:ident { $($field:ident $(as $own:ident)? $(with $read:ident)?),+ $(,)? } $(+ [$($flag:ident),+])?)+) => {$(
         impl From<$name> for wire::$name {
             fn from($name { $($($own:)? $field),+ }: $name) -> Self {
-                Self { $($field: $field.into_wire()),+ }
+                Self { $($field: $field.into_wire(),)+ $($($flag: $crate::FOR_PREVIOUS_RELEASE),+)? }
             }
         }
 

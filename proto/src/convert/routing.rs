@@ -77,9 +77,8 @@ messages! {
         number, from, to, schemas, closed_at, opened_at, are_first, are_last, is_clone, time_ms,
     }
     ReplicaSetRoute {
-        name, epoch, state, primary, replicas, candidate, knows_users, has_keyspace_accounts,
-        atomic_commits, lineage, busy,
-    }
+        name, epoch, state, primary, replicas, candidate, atomic_commits, lineage, busy,
+    } + [knows_users, has_keyspace_accounts]
     ReplicaRoute { alias, kind, mysql, healthy, lag_ms, has_differing_rows }
 }
 
@@ -291,8 +290,6 @@ mod tests {
                     replica("zone2-3", TabletKind::Rdonly, None),
                 ],
                 candidate: (state == ServingState::Slowed).then(|| "zone1-2".parse().unwrap()),
-                knows_users: true,
-                has_keyspace_accounts: true,
                 atomic_commits: Default::default(),
                 lineage: 3,
                 busy: Vec::new(),

@@ -94,8 +94,6 @@ mod tests {
                 lag_ms,
             }],
             candidate: None,
-            knows_users: true,
-            has_keyspace_accounts: true,
             lineage: 0,
             atomic_commits: Default::default(),
             busy: vec![BusyTablet {

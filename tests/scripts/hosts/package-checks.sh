@@ -200,19 +200,18 @@ expect_refused() {
   same "$1: no file, version or pid has changed" "$before" "$(files_of "$1" "$2" && version_on "$1" "$2" && all_pids)"
 }
 
-# The older packages differ only in their version and in the formats that they claim to read. A hold raises the format to 4.
+# The older packages differ only in their version and in the formats that they claim to read.
 check_downgrade() {
   local host=h1
-  repack vitrail-coordinator "$dir/older" '~1' "s/^readable=.*/readable='topology 3'/"
-  repack vitrail-agent "$dir/older" '~1' "s/^readable=.*/readable='agent-state 0'/"
+  repack vitrail-coordinator "$dir/older" '~1' ''
   upload "$host" "$dir/older"
-  expect "$host: the coordinator records format 3" "topology 3" on_host "$host" cat /var/lib/vitrail-coordinator/formats
+  expect "$host: the coordinator records its format" "topology 6" on_host "$host" cat /var/lib/vitrail-coordinator/formats
   same "$host: a downgrade within that format works" 0 "$(apt_on "$host" install ./debs/vitrail-coordinator.deb)"
   same "$host: so does the way back" 0 "$(apt_on "$host" install /var/cache/vitrail/vitrail-coordinator.deb)"
-  vtctl hold main --for 1m --reason "raise the format" >/dev/null
-  vtctl hold main --end >/dev/null
-  expect "$host: the coordinator records format 4" "topology 4" on_host "$host" cat /var/lib/vitrail-coordinator/formats
-  expect_refused "$host" vitrail-coordinator "has topology format 4, but this version reads only up to format 3"
+  repack vitrail-coordinator "$dir/older" '~1' "s/^readable=.*/readable='topology 5'/"
+  repack vitrail-agent "$dir/older" '~1' "s/^readable=.*/readable='agent-state 0'/"
+  upload "$host" "$dir/older"
+  expect_refused "$host" vitrail-coordinator "has topology format 6, but this version reads only up to format 5"
   expect_refused "$host" vitrail-agent "has agent-state format 1, but this version reads only up to format 0"
 }
 

@@ -3,8 +3,7 @@
 # while clients write through two routers. The inventory stays the same, except for where the programs come from.
 # shellcheck disable=SC2154 # hosts-test sets the variables that are not set here
 
-# Its playbook knows no packages.
-last_release=422dcfe
+last_release=2126925a
 
 agent_pids() { for host in "$@"; do main_pid "$host" vt-agent; done; }
 # How many connections of that router's client have written something.
@@ -12,7 +11,10 @@ connections_of() { cut -d- -f2 "$dir/load/$1.acknowledged" | sort -u | wc -l; }
 runs_file() { on_host "$1" "md5sum </proc/$(main_pid "$1" "$2")/exe"; }
 
 set_up_last_release() {
+  local host
   mkdir "$dir/programs" "$dir/earlier"
+  # A coordinator with this directory shares the agent's account.
+  for host in "${hosts[@]}"; do on_host "$host" mkdir -p /var/lib/vitrail/coordinator; done
   tar -xzf "$packages"/vitrail-*.tar.gz -C "$dir/programs" --strip-components=1
   git -C "$repository" archive "$last_release" ansible systemd | tar -x -C "$dir/earlier"
   write_inventory "vitrail_binaries=$("$scripts/build-released" "$last_release")"
@@ -42,7 +44,7 @@ check_upgrade() {
   killed "Restart the agent" $((RANDOM % 4)) upgrade
   succeeds upgrade
   expect_writes "after the upgrade"
-  for host in "${writers[@]}"; do same "$host: its client has reconnected once" $((before[$host] + 1)) "$(connections_of "$host")"; done
+  for host in "${writers[@]}"; do same "$host: its client has stayed connected" "${before[$host]}" "$(connections_of "$host")"; done
   same "the agents are upgraded" "$(md5sum <"$dir/programs/vt-agent")" "$(for host in "${hosts[@]}"; do runs_file "$host" vt-agent; done | sort -u)"
   same "vitrail_binaries still works" "/usr/local/bin/vt-coordinator /usr/local/bin/vt-agent" "$(programs_on h1)"
   playbook=$dir/earlier/ansible/site.yml play "$dir/earlier.log" --limit h3 >/dev/null || true

@@ -118,10 +118,6 @@ const ELSEWHERE: &[(FindingId, &str)] = &[
         "tests/tests/cluster/sharded_changes.rs",
     ),
     (
-        FindingId::SharedAccount,
-        "coordinator/core/src/tests/findings.rs",
-    ),
-    (
         FindingId::BackupOld,
         "coordinator/core/src/tests/backups.rs",
     ),

@@ -386,33 +386,11 @@ fn manual_pages_referenced_in_the_code_exist() -> anyhow::Result<()> {
                         "{}: docs/{link} leads nowhere",
                         file.display()
                     );
-                    ensure!(
-                        !is_pointer(page),
-                        "{}: docs/{link} has moved; name the page that it points to",
-                        file.display()
-                    );
                 }
             }
         }
     }
     Ok(())
-}
-
-/// Whether a page, named relative to `docs/`, only redirects a link that an earlier release prints.
-fn is_pointer(page: &str) -> bool {
-    fs::read_to_string(root().join("docs").join(page)).is_ok_and(|text| !text.starts_with("# "))
-}
-
-#[test]
-fn links_that_earlier_releases_print_still_resolve() {
-    let contents = root().join("docs/README.md");
-    let links = include_str!("released-links.txt").lines();
-    for link in links.filter(|it| !it.starts_with('#')) {
-        assert!(
-            arrives(&contents, link),
-            "a release prints docs/{link}: leave a pointer there"
-        );
-    }
 }
 
 #[test]

@@ -112,7 +112,7 @@ pub fn resolve(
     if user.is_some_and(|it| !it.has_account() && !it.rights_everywhere().admin) {
         return Resolution::Refuse(RouterError::UserReserved(state.user.clone()));
     }
-    let login = login_at(set, state, user);
+    let login = login_of(state, user);
     let is_of_file = state.is_of_file(&snapshot);
     let key = |server: Server| PoolKey {
         login: login
@@ -147,13 +147,11 @@ pub fn resolve(
     Resolution::Ready(place)
 }
 
-/// The login to use. `None` means the routers' own: there is no user, or the set's agents are too old to create one.
-fn login_at(set: &ReplicaSetRoute, state: &State, user: Option<&Arc<User>>) -> Option<Login> {
+/// The login to use. `None` means the routers' own.
+fn login_of(state: &State, user: Option<&Arc<User>>) -> Option<Login> {
     match &state.keyspace_account {
-        Some(account) => set
-            .has_keyspace_accounts
-            .then(|| Login::of_account(account)),
-        None => user.filter(|_| set.knows_users).and_then(Login::of),
+        Some(account) => Some(Login::of_account(account)),
+        None => user.and_then(Login::of),
     }
 }
 

@@ -81,7 +81,7 @@ impl<'e, 'a> Sequences<'e, 'a> {
     }
 
     /// Raises a sequence that may be below the ids in its table. A restore can cause that. For an AUTO_INCREMENT
-    /// counter, so can `vtctl schema apply` or a router of an older version.
+    /// counter, so can `vtctl schema apply`.
     async fn check_sequence(
         &mut self,
         sequence: &Sequence,

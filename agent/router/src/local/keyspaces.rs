@@ -205,11 +205,7 @@ impl KeyspaceEditor<'_> {
         });
         let (shared, state) = (self.shared, &*self.state);
         let told = Processes { shared, state }.ask_others(what).await;
-        if !told.map_err(|why| failed(why.to_string()))?.is_done {
-            return Err(failed(
-                "the leading coordinator runs an older version: upgrade it".to_owned(),
-            ));
-        }
+        told.map_err(|why| failed(why.to_string()))?;
         let is_known = || self.worker.topology.load().keyspace(name).is_some();
         let heard = async { while is_known() != home.is_some() && news.changed().await.is_ok() {} };
         timeout(NEWS_TIME_MAX, heard).await.map_err(|_| {

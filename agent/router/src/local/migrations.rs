@@ -189,7 +189,7 @@ impl<'a> Migrations<'a> {
             .map_err(refused)?;
         answers
             .workflow
-            .ok_or_else(|| refused("the leading coordinator runs an older version: upgrade it"))
+            .ok_or_else(|| refused("the answer of the leading coordinator is empty"))
     }
 
     async fn workflows(&self, name: String) -> Result<Vec<WorkflowView>, RouterError> {

@@ -208,17 +208,6 @@ impl PreparedTransactions<'_> {
 }
 
 async fn record_owner(worker: &Worker, state: &mut State, key: &Key) -> Result<(), Failure> {
-    let set = state.lease.as_ref().map(|it| &it.place.replica_set);
-    let snapshot = worker.topology.load();
-    // Record no owner under agents of release 0.3: they would take the session for a hung atomic commit, and end it.
-    let is_ready = set
-        .and_then(|it| snapshot.replica_set(it))
-        .is_some_and(|it| it.has_keyspace_accounts);
-    drop(snapshot);
-    if !is_ready {
-        return Ok(());
-    }
-
     let insert = key.insert_owner(&state.user, state.database_name(), rand::random());
     match internal::run_here(worker, state, insert.as_bytes()).await {
         // A read-only transaction cannot insert an owner row, and has no writes to protect.

@@ -104,7 +104,7 @@ impl Watcher {
         let recent = total.since(before);
         let long = self.shared.processlist.long_statements(LONG);
         let mut inspection = Inspection {
-            reports_keyspaces: true,
+            reports_keyspaces: vt_proto::FOR_PREVIOUS_RELEASE,
             rule_counts: Some(RuleCounts {
                 affected: self.shared.overload.rules.counts().into_iter().collect(),
             }),

@@ -26,10 +26,6 @@ async fn start() -> (Mysqld, TestRouter) {
     server.admin().await.query_drop(who).await.unwrap();
     // No connection expires during a test, which would hide that it was not closed for another reason.
     let router = TestRouter::start(&server, |config| config.pool.idle = config.pool.life);
-    let mut snapshot = (*router.topology.load()).clone();
-    snapshot.version.revision = Revision(snapshot.version.revision.0 + 1);
-    Arc::make_mut(&mut snapshot.replica_sets[0]).knows_users = true;
-    assert!(router.topology.publish(snapshot));
     (server, router)
 }
 
@@ -72,9 +68,9 @@ async fn ask_early(router: &TestRouter, name: &str) -> JoinHandle<Result<Option<
 #[tokio::test(flavor = "multi_thread")]
 async fn a_waiting_statement_runs_with_its_users_newest_rights() {
     let (server, router) = start().await;
-    router.keep(&[KeptUser::new("clerk", &[("shop", "read,write")])]);
+    router.announce(&[KeptUser::new("clerk", &[("shop", "read,write")])]);
     let asking = ask_early(&router, "clerk").await;
-    router.keep(&[KeptUser::new("clerk", &[("shop", "read,write,ddl")])]);
+    router.announce(&[KeptUser::new("clerk", &[("shop", "read,write,ddl")])]);
     make_account(&server, &router, "clerk").await;
     assert_eq!(asking.await.unwrap().unwrap().unwrap(), "clerk");
 }
@@ -95,14 +91,14 @@ async fn a_statement_waits_until_its_users_mysql_account_is_ready() {
             "GRANT EXECUTE ON shop.* TO clerk",
         ),
     ] {
-        router.keep(&[KeptUser::new("clerk", &[("shop", "read,write")])]);
+        router.announce(&[KeptUser::new("clerk", &[("shop", "read,write")])]);
         make_account(&server, &router, "clerk").await;
         admin.query_drop(damage).await.unwrap();
         let asking = ask_early(&router, "clerk").await;
         admin.query_drop(repair).await.unwrap();
         assert_eq!(asking.await.unwrap().unwrap().unwrap(), "clerk");
 
-        router.keep(&[]);
+        router.announce(&[]);
         eventually("the dropped user's connections are closed", async || {
             let count = "SELECT COUNT(*) FROM information_schema.processlist WHERE user = 'clerk'";
             admin.query_first(count).await.unwrap() == Some(0)
@@ -118,7 +114,7 @@ async fn a_user_that_overrides_the_users_file_does_not_get_the_routers_account()
     let mut session = router.connect().await;
     let who: Option<String> = session.query_first(WHO).await.unwrap();
     assert_eq!(who.unwrap(), "router");
-    router.keep(&[KeptUser::new("app", &[("shop", "read,write")])]);
+    router.announce(&[KeptUser::new("app", &[("shop", "read,write")])]);
     make_account(&server, &router, "app").await;
     let who: Option<String> = router.connect().await.query_first(WHO).await.unwrap();
     assert_eq!(who.unwrap(), "app");
@@ -128,7 +124,7 @@ async fn a_user_that_overrides_the_users_file_does_not_get_the_routers_account()
 /// Checks users whose names look like those of internal accounts. Earlier versions let anybody create them.
 async fn names_like_internal_ones(server: &Mysqld, router: &TestRouter) {
     let grants = &[("shop", "read,write,ddl")];
-    router.keep(&[
+    router.announce(&[
         KeptUser::new("vt_app", grants),
         KeptUser::new("vt_job", grants),
     ]);
@@ -152,13 +148,13 @@ async fn names_like_internal_ones(server: &Mysqld, router: &TestRouter) {
 #[tokio::test(flavor = "multi_thread")]
 async fn new_rights_apply_to_a_session_whose_last_statement_failed() {
     let (server, router) = start().await;
-    router.keep(&[KeptUser::new("clerk", &[("shop", "read")])]);
+    router.announce(&[KeptUser::new("clerk", &[("shop", "read")])]);
     make_account(&server, &router, "clerk").await;
     let mut session = Conn::new(router.options("shop").user(Some("clerk")))
         .await
         .unwrap();
     let unknown = code(session.query_drop("SELECT nothing FROM product").await);
-    router.keep(&[KeptUser::new("clerk", &[("shop", "read,write")])]);
+    router.announce(&[KeptUser::new("clerk", &[("shop", "read,write")])]);
     make_account(&server, &router, "clerk").await;
     let grant = "GRANT INSERT ON shop.* TO clerk";
     server.admin().await.query_drop(grant).await.unwrap();
@@ -171,7 +167,7 @@ async fn new_rights_apply_to_a_session_whose_last_statement_failed() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_connection_opened_before_its_grant_is_not_reused() {
     let (server, router) = start().await;
-    router.keep(&[KeptUser::new("clerk", &[("shop", "read,write")])]);
+    router.announce(&[KeptUser::new("clerk", &[("shop", "read,write")])]);
     make_account(&server, &router, "clerk").await;
     let mut admin = server.admin().await;
     let mut session = Conn::new(router.options("shop").user(Some("clerk")))
@@ -212,7 +208,7 @@ async fn put_back(admin: &mut Conn, router: &TestRouter, epoch: u64, lineage: u6
 async fn a_restored_sequence_skips_numbers_that_rows_already_use() {
     let (server, router) = start().await;
     router.spread(&[&server], 2).await;
-    router.keep(&[KeptUser::new("clerk", &[("shop", "read,write")])]);
+    router.announce(&[KeptUser::new("clerk", &[("shop", "read,write")])]);
     make_account(&server, &router, "clerk").await;
     let mut admin = server.admin().await;
     for sql in [

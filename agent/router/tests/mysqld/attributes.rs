@@ -142,7 +142,9 @@ async fn a_malformed_attribute_cannot_hide_sql_from_the_router() {
         admin.query_drop(sql).await.unwrap();
     }
     let router = TestRouter::start(&server, |_| {});
-    router.keep(&[KeptUser::new("app", &[("shop", "read")])]);
+    router
+        .keep(&[KeptUser::new("app", &[("shop", "read")])])
+        .await;
     let port = router.handle.local_address().port();
     // The length is sent in two bytes, although MySQL reads only one length byte for a date.
     let padded = format!("\u{0}{HIDDEN} -- {}DO 1", " ".repeat(246 - HIDDEN.len()));

@@ -61,7 +61,9 @@ pub async fn check(server: &Mysqld) {
 async fn logins_refusals_and_ddl(server: &Mysqld) {
     let audited = Audited::start(server, &["other"], "192.0.2.1");
     let router = &audited.router;
-    router.keep(&[KeptUser::new("ann", &[("shop", "read")])]);
+    router
+        .keep(&[KeptUser::new("ann", &[("shop", "read")])])
+        .await;
     let forger = router.options("shop").user(Some("x\nevent=\"ddl\""));
     assert_eq!(code(Conn::new(forger).await), 1045);
     let mut app = router.connect().await;

@@ -97,7 +97,9 @@ async fn told(conn: &mut Conn, sql: &'static [u8]) -> Vec<Vec<u8>> {
 async fn no_query_bypasses_a_users_rights() {
     let server = Mysqld::start().await;
     let router = TestRouter::start(&server, |_| {});
-    router.keep(&[KeptUser::new("owner", &[("shop", "read,write,ddl")])]);
+    router
+        .keep(&[KeptUser::new("owner", &[("shop", "read,write,ddl")])])
+        .await;
     let mut admin = server.admin().await;
     for sql in [
         "CREATE DATABASE stock",
@@ -151,7 +153,9 @@ async fn sql_in_a_variable_is_checked_before_it_is_prepared() {
     ];
     let server = Mysqld::start().await;
     let router = TestRouter::start(&server, |_| {});
-    router.keep(&[KeptUser::new("owner", &[("shop", "read,write,ddl")])]);
+    router
+        .keep(&[KeptUser::new("owner", &[("shop", "read,write,ddl")])])
+        .await;
     let mut admin = server.admin().await;
     admin.query_drop("CREATE DATABASE stock").await.unwrap();
     let table = "CREATE TABLE stock.t (id INT, c VARCHAR(20))";

@@ -67,11 +67,13 @@ async fn a_user_that_requires_a_certificate_logs_in_only_with_the_right_one() {
     let (ours, foreign) = (Ca::new(), Ca::new());
     let tls = server.tls(Some(ours.of_clients()));
     let router = TestRouter::start(&server, |config| config.tls = Some(tls));
-    router.keep(&[
-        user("free", None),
-        user("known", Some("any")),
-        user("named", Some("CN=app,O=Shop")),
-    ]);
+    router
+        .keep(&[
+            user("free", None),
+            user("known", Some("any")),
+            user("named", Some("CN=app,O=Shop")),
+        ])
+        .await;
     let (app, other, stranger) = (ours.issue("app"), ours.issue("other"), foreign.issue("app"));
     for (name, shown, may_enter) in [
         ("free", None, true),
@@ -108,7 +110,9 @@ async fn change_user_requires_the_new_users_certificate() {
     let ca = Ca::new();
     let tls = server.tls(Some(ca.of_clients()));
     let router = TestRouter::start(&server, |config| config.tls = Some(tls));
-    router.keep(&[user("free", None), user("named", Some("CN=app,O=Shop"))]);
+    router
+        .keep(&[user("free", None), user("named", Some("CN=app,O=Shop"))])
+        .await;
     let named = || ChangeUserOpts::new().with_user(Some("named".to_owned()));
     let mut without = login(&router, "free", None).await.unwrap();
     assert_eq!(code(without.change_user(named()).await), ACCESS_DENIED);
@@ -126,12 +130,12 @@ async fn open_sessions_without_a_certificate_end_when_one_becomes_required() {
     let ca = Ca::new();
     let tls = server.tls(Some(ca.of_clients()));
     let router = TestRouter::start(&server, |config| config.tls = Some(tls));
-    router.keep(&[user("app", None)]);
+    router.keep(&[user("app", None)]).await;
     let mut without = login(&router, "app", None).await.unwrap();
     let mut with = login(&router, "app", Some(&ca.issue("app"))).await.unwrap();
-    router.keep(&[user("app", Some("any"))]);
+    router.keep(&[user("app", Some("any"))]).await;
     assert_eq!(code(without.query_drop("DO 1").await), ACCESS_DENIED);
     with.query_drop("DO 1").await.unwrap();
-    router.keep(&[user("app", None)]);
+    router.keep(&[user("app", None)]).await;
     login(&router, "app", None).await.unwrap();
 }

@@ -11,7 +11,7 @@ use vt_wire::command::encode_query;
 use vt_wire::scanner::Answer;
 
 use crate::raw::{NEW, RawClient};
-use crate::server::{Mysqld, TestRouter, code, snapshot};
+use crate::server::{KeptUser, Mysqld, TestRouter, code, snapshot};
 
 /// A timeout that no wait in these tests reaches unless something hangs.
 const PATIENCE: Duration = Duration::from_secs(20);
@@ -269,8 +269,14 @@ async fn writes_are_throttled_shortly_before_a_switchover() {
 async fn connections_to_the_next_primary_are_opened_before_a_switchover() {
     let (old, new) = (Mysqld::start().await, Mysqld::start().await);
     let router = TestRouter::start(&old, |_| {});
+    router
+        .keep(&[KeptUser::new("app", &[("shop", "read,write")])])
+        .await;
+    router.make_accounts(new.admin().await).await;
+    let users = router.topology.load().users.clone();
     let (mut writer, mut reader) = (router.connect().await, router.connect().await);
-    let mut soon = snapshot(2, 1, Slowed, Some(old.endpoint()), &[new.endpoint()]);
+    let mut soon = snapshot(3, 1, Slowed, Some(old.endpoint()), &[new.endpoint()]);
+    soon.users.clone_from(&users);
     let set = Arc::make_mut(&mut soon.replica_sets[0]);
     set.candidate = Some(set.replicas[0].alias.clone());
     router.topology.publish(soon);
@@ -283,12 +289,12 @@ async fn connections_to_the_next_primary_are_opened_before_a_switchover() {
     wait_for_metric(&router, "{state=\"idle\"} 6\n").await;
     let mut admin = new.admin().await;
     let sessions =
-        "SELECT id FROM information_schema.processlist WHERE user = 'router' ORDER BY id";
+        "SELECT id FROM information_schema.processlist WHERE user IN ('app', 'router') ORDER BY id";
     let ahead: Vec<u64> = admin.query(sessions).await.unwrap();
     assert_eq!(ahead.len(), 3, "{ahead:?}");
-    router
-        .topology
-        .publish(snapshot(3, 2, Serving, Some(new.endpoint()), &[]));
+    let mut switched = snapshot(4, 2, Serving, Some(new.endpoint()), &[]);
+    switched.users = users;
+    router.topology.publish(switched);
     writer.query_drop(insert).await.unwrap();
     assert_eq!(count(&mut reader).await, 1);
     let then: Vec<u64> = admin.query(sessions).await.unwrap();

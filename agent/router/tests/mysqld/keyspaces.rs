@@ -234,7 +234,8 @@ async fn unqualified_names_are_not_resolved_in_the_connections_old_schema() {
 
     // `information_schema` has a table `events`, too. No kind of statement may read that one instead.
     let grants = [("shop", "read,write,ddl"), ("stock", "read,write,ddl")];
-    router.keep(&[KeptUser::new("builder", &grants)]);
+    router.keep(&[KeptUser::new("builder", &grants)]).await;
+    router.make_accounts(other.admin().await).await;
     let builder = router.options("stock").user(Some("builder"));
     let mut session = Conn::new(builder).await.unwrap();
     run(&mut session, &["SET sql_mode = 'ANSI'"]).await;
@@ -271,7 +272,8 @@ async fn a_connection_left_in_information_schema_cannot_read_the_process_list() 
     let router = TestRouter::start(&server, |_| {});
     router.topology.publish(apart(&server, &other));
     let grants = [("shop", "read"), ("stock", "read")];
-    router.keep(&[KeptUser::new("reader", &grants)]);
+    router.keep(&[KeptUser::new("reader", &grants)]).await;
+    router.make_accounts(other.admin().await).await;
     let reader = router.options("stock").user(Some("reader"));
     let mut session = Conn::new(reader).await.unwrap();
     // The user variable pins the session to its server connection, whose schema was `stock`.

@@ -159,11 +159,11 @@ async fn long_data_belongs_to_one_execution_only() {
 
     let mut user = KeptUser::new("app", &[("*", "read")]);
     user.statements_per_second_max = Some(1);
-    router.keep(&[user]);
+    router.keep(&[user]).await;
     // Repeat until the rate limit refuses one: on a slow machine a second may pass between two executions.
     let refused = std::iter::repeat_with(|| execute(&mut client)).find_map(|error| error);
     assert_eq!(refused, Some(USER_LIMIT_REACHED));
-    router.keep(&[KeptUser::new("app", &[("*", "read")])]);
+    router.keep(&[KeptUser::new("app", &[("*", "read")])]).await;
     assert_eq!(execute(&mut client), None);
 
     // Long data for a parameter that does not exist makes the server refuse the statement.

@@ -90,7 +90,9 @@ async fn kill_query_ends_the_statement_but_not_the_session() {
 async fn kill_ends_a_session_and_its_statement_on_the_server() {
     let server = Mysqld::start().await;
     let router = TestRouter::start(&server, |_| {});
-    router.keep(&[KeptUser::new("other", &[("shop", "read")])]);
+    router
+        .keep(&[KeptUser::new("other", &[("shop", "read")])])
+        .await;
     let mut admin = server.admin().await;
     let mut killer = router.connect().await;
     let mut app = router.connect().await;
@@ -254,7 +256,9 @@ async fn show_vitrail_queries_lists_statements_without_their_literals() {
         );
     }
     // An administrator sees what others ran, and nobody else does.
-    router.keep(&[KeptUser::new("reader", &[("shop", "read")])]);
+    router
+        .keep(&[KeptUser::new("reader", &[("shop", "read")])])
+        .await;
     for (user, sees) in [("other", true), ("reader", false)] {
         let mut conn = Conn::new(router.options("shop").user(Some(user)))
             .await
@@ -352,7 +356,9 @@ async fn the_session_list_shows_which_sessions_hold_a_connection() {
     const LIMIT: Duration = Duration::from_secs(2);
     let server = Mysqld::start().await;
     let router = TestRouter::start(&server, |config| config.transaction_time_max = Some(LIMIT));
-    router.keep(&[KeptUser::new("reader", &[("shop", "read")])]);
+    router
+        .keep(&[KeptUser::new("reader", &[("shop", "read")])])
+        .await;
     let mut looks = router.connect().await;
     let (mut open, mut warned, mut keeps) = (
         router.connect().await,

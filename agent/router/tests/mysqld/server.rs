@@ -16,7 +16,7 @@ use vt_proto::routing::{
     ShardRoute,
 };
 use vt_proto::topology::{Endpoint, TabletKind};
-use vt_proto::user::{PasswordHashes, User};
+use vt_proto::user::{PasswordHashes, User, server_password};
 use vt_router::net::tls::{ClientCa, Tls};
 use vt_router::topology::Topology;
 use vt_router::users::hash_password;
@@ -31,6 +31,17 @@ impl Deref for Mysqld {
     fn deref(&self) -> &vt_kit::Mysqld {
         &self.0
     }
+}
+
+/// The account gets the privileges of the router's own, so that only the router's checks refuse a statement.
+async fn make_account(admin: &mut Conn, user: &User) {
+    let name = user.name.as_str();
+    let password = server_password("router-password", name, user.mark());
+    let sql = format!(
+        "SET sql_log_bin = 0; CREATE USER IF NOT EXISTS `{name}`; GRANT ALL ON *.* TO `{name}`; \
+         REVOKE CONNECTION_ADMIN, SUPER ON *.* FROM `{name}`; ALTER USER `{name}` IDENTIFIED BY '{password}'"
+    );
+    admin.query_drop(sql).await.unwrap();
 }
 
 const NO_BINARY_LOG: &[&str] = &["--skip-log-bin"];
@@ -65,6 +76,9 @@ impl Mysqld {
             "CREATE TABLE shop.product (id BIGINT PRIMARY KEY AUTO_INCREMENT, name VARCHAR(100), amount INT)",
         ] {
             admin.query_drop(sql).await.unwrap();
+        }
+        for keyspace in ["shop", "spread"] {
+            make_account(&mut admin, &User::of_keyspace(&keyspace.parse().unwrap())).await;
         }
         admin.disconnect().await.unwrap();
         server
@@ -238,8 +252,6 @@ pub fn snapshot(
             }),
             replicas: replicas.collect(),
             candidate: None,
-            knows_users: false,
-            has_keyspace_accounts: false,
             atomic_commits: vt_proto::wire::AtomicCommits::Unsupported,
             lineage: 0,
             busy: Vec::new(),
@@ -274,6 +286,7 @@ pub struct TestRouter {
     pub handle: RouterHandle,
     pub topology: Topology,
     pub registry: Registry,
+    root_of_primary: OptsBuilder,
 }
 
 impl TestRouter {
@@ -301,11 +314,26 @@ impl TestRouter {
             handle,
             topology,
             registry,
+            root_of_primary: primary.root_options(),
+        }
+    }
+
+    /// Announces the users, and gives them accounts on the first primary, as its agent would.
+    pub async fn keep(&self, users: &[KeptUser<'_>]) {
+        self.announce(users);
+        self.make_accounts(Conn::new(self.root_of_primary.clone()).await.unwrap())
+            .await;
+    }
+
+    /// Gives the announced users accounts on the server of this connection.
+    pub async fn make_accounts(&self, mut admin: Conn) {
+        for user in self.topology.load().users.clone() {
+            make_account(&mut admin, &user).await;
         }
     }
 
     /// Publishes a snapshot whose only users are these, each with the password `secret`.
-    pub fn keep(&self, users: &[KeptUser<'_>]) {
+    pub fn announce(&self, users: &[KeptUser<'_>]) {
         let mut snapshot = (*self.topology.load()).clone();
         snapshot.version.revision = Revision(snapshot.version.revision.0 + 1);
         let hashes = hash_password("any", b"secret");

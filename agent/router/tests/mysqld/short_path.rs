@@ -196,7 +196,9 @@ async fn only_the_account_for_any_host_is_used_at_the_socket(server: &Mysqld) {
 }
 
 async fn a_revoked_right_stops_a_known_statement(router: &TestRouter) {
-    router.keep(&[KeptUser::new("ada", &[("shop", "read,write")])]);
+    router
+        .keep(&[KeptUser::new("ada", &[("shop", "read,write")])])
+        .await;
     let options = router.options("shop").user(Some("ada"));
     let mut conn = Conn::new(options).await.unwrap();
     let (text, prepared) = (
@@ -209,7 +211,9 @@ async fn a_revoked_right_stops_a_known_statement(router: &TestRouter) {
         conn.exec_drop(prepared, (1,)).await.unwrap();
     }
     assert!(served(router) > before);
-    router.keep(&[KeptUser::new("ada", &[("shop", "read")])]);
+    router
+        .keep(&[KeptUser::new("ada", &[("shop", "read")])])
+        .await;
     for _ in 0..3 {
         assert_eq!(code(conn.query_drop(text).await), 1142);
         assert_eq!(code(conn.exec_drop(prepared, (1,)).await), 1142);

@@ -25,7 +25,9 @@ const INSERT: &str = "INSERT INTO product (name, amount) VALUES ('a', ?)";
 async fn changed_rights_apply_to_open_sessions() {
     let server = Mysqld::start().await;
     let router = TestRouter::start(&server, |_| {});
-    router.keep(&[KeptUser::new("reader", &[("shop", "read")])]);
+    router
+        .keep(&[KeptUser::new("reader", &[("shop", "read")])])
+        .await;
     let mut conn = login(&router, "reader", "shop").await.unwrap();
     let count: Option<u32> = conn
         .query_first("SELECT COUNT(*) FROM product")
@@ -51,10 +53,14 @@ async fn changed_rights_apply_to_open_sessions() {
     let names: Vec<String> = conn.query("SHOW DATABASES").await.unwrap();
     assert_eq!(names, ["information_schema", "performance_schema", "shop"]);
 
-    router.keep(&[KeptUser::new("reader", &[("shop", "read,write")])]);
+    router
+        .keep(&[KeptUser::new("reader", &[("shop", "read,write")])])
+        .await;
     let insert = conn.prep(INSERT).await.unwrap();
     conn.exec_drop(&insert, (1,)).await.unwrap();
-    router.keep(&[KeptUser::new("reader", &[("shop", "read")])]);
+    router
+        .keep(&[KeptUser::new("reader", &[("shop", "read")])])
+        .await;
     assert_eq!(
         code(conn.exec_drop(&insert, (2,)).await),
         TABLE_ACCESS_DENIED
@@ -62,7 +68,7 @@ async fn changed_rights_apply_to_open_sessions() {
     let amounts: Vec<u32> = conn.query("SELECT amount FROM product").await.unwrap();
     assert_eq!(amounts, [1]);
 
-    router.keep(&[KeptUser::new("reader", &[])]);
+    router.keep(&[KeptUser::new("reader", &[])]).await;
     let refused = conn.query_drop("SELECT amount FROM product").await;
     assert_eq!(code(refused), TABLE_ACCESS_DENIED);
     assert_eq!(
@@ -81,14 +87,16 @@ async fn dropping_a_user_ends_its_sessions_and_refuses_its_logins() {
     let server = Mysqld::start().await;
     let router = TestRouter::start(&server, |_| {});
     let grants = [("shop", "read,write")];
-    router.keep(&[KeptUser::new("one", &grants), KeptUser::new("two", &grants)]);
+    router
+        .keep(&[KeptUser::new("one", &grants), KeptUser::new("two", &grants)])
+        .await;
     let mut one = login(&router, "one", "shop").await.unwrap();
     let mut two = login(&router, "two", "shop").await.unwrap();
     let mut open = two.start_transaction(Default::default()).await.unwrap();
     open.query_drop("INSERT INTO product (name) VALUES ('never')")
         .await
         .unwrap();
-    router.keep(&[KeptUser::new("one", &grants)]);
+    router.keep(&[KeptUser::new("one", &grants)]).await;
     // The dropped user's session is idle, and is closed anyway.
     let mut admin = router.connect().await;
     let until = Instant::now() + PATIENCE;
@@ -122,11 +130,13 @@ async fn dropping_a_user_ends_its_sessions_and_refuses_its_logins() {
 async fn a_dropped_users_session_does_not_fall_back_to_the_users_file() {
     let server = Mysqld::start().await;
     let router = TestRouter::start(&server, |_| {});
-    router.keep(&[KeptUser::new("app", &[("shop", "read")])]);
+    router
+        .keep(&[KeptUser::new("app", &[("shop", "read")])])
+        .await;
     let mut conn = login(&router, "app", "shop").await.unwrap();
     let insert = "INSERT INTO product (name) VALUES ('never')";
     assert_eq!(code(conn.query_drop(insert).await), TABLE_ACCESS_DENIED);
-    router.keep(&[]);
+    router.keep(&[]).await;
     assert!(conn.query_drop(insert).await.is_err());
     let mut own = router.connect().await;
     let count: Option<u32> = own
@@ -143,7 +153,7 @@ async fn a_users_connection_limit_is_enforced() {
     let grants = [("*", "read")];
     let mut few = KeptUser::new("few", &grants);
     few.connections_max = Some(2);
-    router.keep(&[few]);
+    router.keep(&[few]).await;
     let first = login(&router, "few", "shop").await.unwrap();
     let second = login(&router, "few", "shop").await.unwrap();
     assert_eq!(
@@ -163,16 +173,16 @@ async fn a_users_statement_rate_limit_is_enforced() {
     let server = Mysqld::start().await;
     let router = TestRouter::start(&server, |_| {});
     let grants = [("*", "read")];
-    let limited = |limit| {
+    let limited = async |limit| {
         let mut user = KeptUser::new("slow", &grants);
         user.statements_per_second_max = limit;
-        router.keep(&[user]);
+        router.keep(&[user]).await;
     };
-    limited(None);
+    limited(None).await;
     let mut first = login(&router, "slow", "shop").await.unwrap();
     let mut second = login(&router, "slow", "shop").await.unwrap();
     // Repeat until one is refused: on a slow machine a second may pass between two statements.
-    limited(Some(1));
+    limited(Some(1)).await;
     let until = Instant::now() + PATIENCE;
     while first.query_drop("DO 1").await.is_ok() {
         assert!(Instant::now() < until, "no statement is refused");
@@ -188,7 +198,7 @@ async fn a_users_statement_rate_limit_is_enforced() {
     assert_eq!(code(refused), USER_LIMIT_REACHED);
     // Other users are not limited, and removing the limit applies to open sessions.
     router.connect().await.query_drop("DO 1").await.unwrap();
-    limited(None);
+    limited(None).await;
     second.query_drop("DO 1").await.unwrap();
 }
 
@@ -196,7 +206,9 @@ async fn a_users_statement_rate_limit_is_enforced() {
 async fn user_and_current_user_return_the_clients_user() {
     let server = Mysqld::start().await;
     let router = TestRouter::start(&server, |_| {});
-    router.keep(&[KeptUser::new("app-1", &[("shop", "read"), ("*", "write")])]);
+    router
+        .keep(&[KeptUser::new("app-1", &[("shop", "read"), ("*", "write")])])
+        .await;
     let mut conn = login(&router, "app-1", "shop").await.unwrap();
     for (sql, expected) in [
         ("SELECT CURRENT_USER()", "app-1@%"),

@@ -1,6 +1,5 @@
 //! Applications' own XA transactions: their owners, and a router that does not know yet that the primary has changed.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use mysql_async::prelude::Queryable;
@@ -63,7 +62,9 @@ async fn xa_statements_wait_for_the_new_primary_and_need_a_recorded_owner() {
 
 async fn an_xid_that_the_router_cannot_parse_starts_and_ends_no_transaction(server: &Mysqld) {
     let router = TestRouter::start(server, |_| {});
-    router.keep(&[KeptUser::new("ann", &[("shop", "read,write")])]);
+    router
+        .keep(&[KeptUser::new("ann", &[("shop", "read,write")])])
+        .await;
     // MySQL reads the format id `.5` as 0.
     let prepare = "XA START 'a','b',.5; INSERT INTO shop.product (name) VALUES ('a'); XA END 'a','b',0; XA PREPARE 'a','b',0";
     let mut admin = server.admin().await;
@@ -87,12 +88,9 @@ async fn an_xid_that_the_router_cannot_parse_starts_and_ends_no_transaction(serv
 
 async fn xa_start_fails_if_its_owner_cannot_be_recorded(server: &Mysqld) {
     let router = TestRouter::start(server, |_| {});
-    let mut newer = snapshot(2, 1, Serving, Some(server.endpoint()), &[]);
-    Arc::make_mut(&mut newer.replica_sets[0]).has_keyspace_accounts = true;
-    assert!(router.topology.publish(newer));
     let (mut app, mut admin) = (router.connect().await, server.admin().await);
     let empty = "XA START 'a'; XA END 'a'; XA ROLLBACK 'a'";
-    // Without the table that records XA owners, as on a tablet of an older version, XA START succeeds.
+    // Without the table that records XA owners, as on a new tablet, XA START succeeds.
     app.query_drop(empty).await.unwrap();
 
     let create =

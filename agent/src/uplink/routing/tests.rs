@@ -38,8 +38,6 @@ fn snapshot(revision: u64) -> RoutingSnapshot {
             primary: None,
             replicas: Vec::new(),
             candidate: None,
-            knows_users: false,
-            has_keyspace_accounts: false,
             atomic_commits: Default::default(),
             lineage: 0,
             busy: Vec::new(),

@@ -97,17 +97,6 @@ async fn check_objects(session: &mut Session, job: &Job, checked: &mut Checked) 
     let schemas = list(&job.schemas);
     let again = "drop it, and create it again after `vtctl workflow complete`";
     let sql = format!(
-        "SELECT 'view', table_name FROM information_schema.views WHERE table_schema IN ({schemas}) \
-         UNION ALL SELECT 'trigger', trigger_name FROM information_schema.triggers WHERE trigger_schema IN ({schemas}) \
-         UNION ALL SELECT LOWER(routine_type), routine_name FROM information_schema.routines WHERE routine_schema IN ({schemas}) LIMIT 1"
-    );
-    for [kind, name] in session.texts(&sql).await? {
-        let problem = format!(
-            "an older release would not copy {kind} {name}: upgrade the coordinators and the new replica set"
-        );
-        checked.copy_problems.push(problem);
-    }
-    let sql = format!(
         "SELECT DISTINCT CONCAT('event ', event_name, ' would run on both replica sets: {again}') \
          FROM information_schema.events WHERE event_schema IN ({schemas}) \
          UNION ALL SELECT DISTINCT CONCAT('table ', table_name, ' uses ', engine, ': change it with ALTER TABLE ... ENGINE = InnoDB') \

@@ -211,7 +211,7 @@ impl Ties {
         self.touching().eq(other.touching()) && self.triggers == other.triggers
     }
 
-    /// Whether the engine must do more than that of release 0.3.0.
+    /// Whether the engine must look after keys or programs, besides the rows.
     pub fn matter(&self) -> bool {
         let is_change = !self.renamed.is_empty();
         let has_programs = !self.triggers.is_empty() || !self.programs.is_empty();

@@ -16,6 +16,7 @@
       for unit in vt-coordinator vt-mysqld vt-agent; do
         echo "service $unit $(systemctl is-enabled $unit) $(systemctl is-active $unit)"
       done
+      {{ vitrail_bin_dir }}/vtctl --version || /usr/local/bin/vtctl --version || true
   register: vitrail_survey
   changed_when: false
   check_mode: false

@@ -107,9 +107,9 @@ pub(super) fn choose<'a>(
         let alias = &tablet.alias;
         match unfit(context, backup, alias) {
             Some(why) => reasons.push(format!("{alias} {why}")),
-            None if !takes_tasks(context, alias) => reasons.push(format!(
-                "{alias} does not accept backup tasks yet (an older agent needs an upgrade)"
-            )),
+            None if !takes_tasks(context, alias) => {
+                reasons.push(format!("{alias} does not accept backup tasks yet"))
+            }
             None if busy.iter().any(|it| it.mysql.host == tablet.mysql.host) => {
                 reasons.push(format!("the host of {alias} is busy with another backup"))
             }

@@ -16,7 +16,7 @@ use crate::{
     event::{Event, Now},
     log::{
         codec::{self, CodecError},
-        command::{Command, PROPOSAL_BYTES_MAX},
+        command::Command,
         state::State,
     },
 };
@@ -281,7 +281,6 @@ impl Member {
     }
 
     fn tick(&mut self, now: Now) {
-        self.forget_formats_of_silent_members(now);
         self.watch_disk();
         self.peer.tick();
         self.step(now, Event::Tick);
@@ -334,12 +333,7 @@ impl Member {
     }
 
     fn propose(&mut self, command: &Command) -> Result<(), WriteError> {
-        let bytes = codec::encode_command(command);
-        // Refuse a command that is too large for a member of an earlier release to receive or apply.
-        if bytes.len() > PROPOSAL_BYTES_MAX && !command.may_be_large(self.core.state().format) {
-            return Err(WriteError::TooLarge);
-        }
-        let proposed = self.peer.propose(bytes);
+        let proposed = self.peer.propose(codec::encode_command(command));
         proposed.map_err(|error| match error {
             ProposeError::NotLeader => WriteError::NotLeader {
                 leader: self.leader_address(),

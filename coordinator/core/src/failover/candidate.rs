@@ -12,7 +12,6 @@ use vt_proto::{
 
 use super::{Situation, departure::departure, engines::lacking, forced, placement, restored};
 use crate::failover::durability;
-use crate::log::format;
 
 /// A tablet that has not reported for longer than this may be gone for good.
 const GONE_MS: u64 = 3_000;
@@ -251,9 +250,7 @@ fn writer<'a>(situation: &Situation<'a>) -> Option<&'a str> {
 
 /// The server UUID of a new primary. It is stored in the record, because after a crash no other server may know it.
 pub fn writer_to_be(situation: &Situation<'_>, primary: &TabletAlias) -> Option<String> {
-    let is_known = situation.state.format >= format::WRITERS;
-    let report = situation.last_report(primary).filter(|_| is_known)?;
-    report.server_uuid.clone()
+    situation.last_report(primary)?.server_uuid.clone()
 }
 
 /// An acker's errant transactions: those with its own UUID, except any from before this epoch, when it was primary.

@@ -34,10 +34,7 @@ use super::{
     placement, raising,
     table::Trigger,
 };
-use crate::{
-    health::{ANSWER_AGE_MS, receives},
-    log::format,
-};
+use crate::health::{ANSWER_AGE_MS, receives};
 
 /// An acker that receives nothing for this long is considered lost. A shorter gap may be a restart of mysqld.
 pub const LOST_MS: u64 = 10_000;
@@ -54,7 +51,7 @@ pub fn leave(situation: &Situation<'_>, primary: &TabletAlias) -> Verdict {
 
 fn begin(situation: &Situation<'_>, primary: &TabletAlias) -> Verdict {
     let record = situation.record();
-    if situation.state.format < format::LEAVING || !serves(situation, primary) {
+    if !serves(situation, primary) {
         return Verdict::Wait;
     }
     // Wait after any change: ackers must reconnect after a failover, and a cancelled removal is not retried at once.

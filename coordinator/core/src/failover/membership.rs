@@ -17,7 +17,6 @@ use crate::{
     health::{Health, receives},
     log::{
         command::{Change, RecordValue},
-        format,
         set_members::SetMembers,
         state::State,
     },
@@ -141,7 +140,7 @@ fn first_contact(state: &State, members: &SetMembers, now: Now, tablet: &Tablet)
             Revision::ZERO,
             Some(forming_set(tablet.replica_set.clone())),
         ),
-        Some(set) => (set.revision, with_stranger(state, &set.value, tablet)),
+        Some(set) => (set.revision, with_stranger(&set.value, tablet)),
     };
     changes.extend(set.map(|set| Change::put(revision, RecordValue::ReplicaSet(set))));
     changes.push(Change::put(
@@ -164,8 +163,8 @@ fn first_contact(state: &State, members: &SetMembers, now: Now, tablet: &Tablet)
 
 /// The replica set with a new tablet locked out. Its mysqld may have replicated from this primary before the tablet was
 /// deleted, and would acknowledge writes. So it is admitted only once it has stopped, like any locked-out tablet.
-fn with_stranger(state: &State, set: &ReplicaSet, tablet: &Tablet) -> Option<ReplicaSet> {
-    if set.phase == Phase::Forming || restored::is_unknown(set) || state.format < format::LEAVING {
+fn with_stranger(set: &ReplicaSet, tablet: &Tablet) -> Option<ReplicaSet> {
+    if set.phase == Phase::Forming || restored::is_unknown(set) {
         return None;
     }
     let mut set = set.clone();
@@ -222,9 +221,7 @@ pub fn add_acker(situation: &Situation<'_>, primary: &TabletAlias) -> Verdict {
     let useful = Vec::from_iter(leaving::useful(situation, primary));
     let wanted = raising::ackers_wanted(record);
     let is_short = useful.len() < wanted || waits_for_absent_ackers(situation, primary);
-    let may_exchange = useful.len() == wanted
-        && record.phase == Phase::Stable
-        && situation.state.format >= format::LEAVING;
+    let may_exchange = useful.len() == wanted && record.phase == Phase::Stable;
     let is_wanted = |alias: &TabletAlias, report: &Report| {
         let lag_ms = report.replication.as_ref().and_then(|it| it.lag_ms);
         is_short

@@ -104,27 +104,6 @@ pub(super) fn look(sight: ClusterView<'_>, set: &ReplicaSet, about: &mut About<'
         );
     }
     versions(sight, name, about);
-    shared_account(sight, name, about);
-}
-
-/// Reports agents too old to create MySQL accounts for users. Even old reports count, as they do for routing.
-fn shared_account(sight: ClusterView<'_>, name: &ReplicaSetName, about: &mut About<'_>) {
-    if sight.core.state().users.is_empty() {
-        return;
-    }
-    let makes_no_accounts = |tablet: &&Tablet| {
-        let heard = sight.core.health().get(&tablet.alias);
-        heard.is_some_and(|it| !it.report.knows_users)
-    };
-    let fix = |tablet: &Tablet| format!("upgrade the agent of {}", tablet.alias);
-    let fixes = Vec::from_iter(sight.tablets(name).filter(makes_no_accounts).map(fix));
-    if !fixes.is_empty() {
-        about.warn(
-            Id::SharedAccount,
-            format!("all users connect to {name} as vt_app, so MySQL does not enforce their rights: an agent is too old to create accounts"),
-            format!("To give each user its own account, {}", fixes.join("; ")),
-        );
-    }
 }
 
 fn versions(sight: ClusterView<'_>, name: &ReplicaSetName, about: &mut About<'_>) {

@@ -2,7 +2,6 @@
 
 use vt_proto::epoch::Revision;
 
-use super::refused;
 use crate::log::{apply::remembered, command::Command, refusal::Refusal, state::State};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -39,30 +38,27 @@ pub fn plan(
         Ok(command) => return Plan::Propose(command),
         Err(refusal) => refusal,
     };
-    let stands = attempt.named && attempt.confirmed;
-    let command = stands.then(|| refused(state, &attempt.request_id, &refusal));
-    command
-        .flatten()
-        .map_or(Plan::Refuse(refusal), Plan::Propose)
+    // A stored refusal keeps a delayed earlier attempt from taking effect after the caller was told that it failed.
+    if attempt.named && attempt.confirmed {
+        Plan::Propose(Command::refusal(attempt.request_id.clone(), refusal))
+    } else {
+        Plan::Refuse(refusal)
+    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::log::{apply::apply, format};
+    use crate::log::apply::apply;
 
     #[test]
     fn a_rejection_is_stored_only_if_the_caller_chose_the_request_id_and_the_state_is_up_to_date() {
-        for (format, named, confirmed, stands) in [
-            (format::REFUSALS, true, true, true),
-            (format::REFUSALS, true, false, false),
-            (format::REFUSALS, false, true, false),
-            (format::COORDINATORS, true, true, false),
+        for (named, confirmed, stands) in [
+            (true, true, true),
+            (true, false, false),
+            (false, true, false),
         ] {
-            let state = State {
-                format,
-                ..State::default()
-            };
+            let state = State::default();
             let attempt = Attempt {
                 request_id: "r".to_owned(),
                 named,
@@ -75,16 +71,13 @@ mod tests {
                 Plan::Refuse(no.clone())
             };
             let planned = plan(&state, &attempt, || Err(no));
-            assert_eq!(planned, expected, "{format} {named} {confirmed}");
+            assert_eq!(planned, expected, "{named} {confirmed}");
         }
     }
 
     #[test]
     fn a_repeated_request_gets_its_stored_outcome_and_is_not_evaluated_again() {
-        let mut state = State {
-            format: format::REFUSALS,
-            ..State::default()
-        };
+        let mut state = State::default();
         let no = Refusal::invalid("no");
         let refusal = Command::refusal("r".to_owned(), no.clone());
         assert_eq!(apply(&mut state, 1, &refusal), Err(no.clone()));

@@ -7,7 +7,6 @@ use crate::{
     event::Now,
     log::{
         command::{Change, Command, RecordKey, RecordValue},
-        format,
         refusal::Refusal,
         state::State,
     },
@@ -37,11 +36,6 @@ pub fn set_drained(
     request_id: &str,
     now: Now,
 ) -> Result<Command, Refusal> {
-    if state.format < format::DRAINS {
-        return refuse(
-            "some coordinators are too old to drain tablets: upgrade all of them first".to_owned(),
-        );
-    }
     if aliases.is_empty() {
         return refuse("name at least one tablet".to_owned());
     }

@@ -10,7 +10,7 @@ use vt_proto::{
     gtid::GtidSet,
     ids::{KeyspaceName, ReplicaSetName},
     keyrange::KeyRange,
-    report::{MysqldState, Report},
+    report::Report,
     topology::{FinishedEpoch, Keyspace, Phase, ReplicaSet, Shard, TabletKind},
 };
 
@@ -108,14 +108,6 @@ impl<'a> LeaderView<'a> {
         if state.backup_policies.contains_key(name) {
             return refuse(format!(
                 "replica set {name} has backups: use a new replica set, and back it up once it is open"
-            ));
-        }
-        // Agents of the first release do not report their MySQL version.
-        let is_old = |it: &&Report| it.mysqld == MysqldState::Running && it.mysql_version.is_none();
-        if let Some(report) = self.reports(name).find(is_old) {
-            let alias = &report.tablet.alias;
-            return refuse(format!(
-                "the agent of {alias} is too old for this: upgrade it"
             ));
         }
         let mut changes = Vec::new();

@@ -394,7 +394,7 @@ fn targets(context: &BackupContext<'_>, wish: &Wish) -> Result<Vec<TabletAlias>,
     for alias in &targets {
         let Some(report) = context.answer(alias).filter(|it| it.tasks.is_some()) else {
             return Err(format!(
-                "the agent of {alias} does not accept restore tasks: start or upgrade it"
+                "the agent of {alias} does not accept restore tasks: start it"
             ));
         };
         if backup::has_data(report) && !wish.replace {

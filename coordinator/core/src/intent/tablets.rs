@@ -17,7 +17,6 @@ use crate::{
     health::Health,
     log::{
         command::{Change, Command, RecordKey, RecordValue},
-        format,
         refusal::Refusal,
         state::{State, Versioned},
     },
@@ -99,8 +98,7 @@ fn without(
     }
     let mut left = record.value.clone();
     // An acker is deleted only if the operator has accepted the loss.
-    let is_given_up = left.ackers.remove(alias) && state.format >= format::GIVING_UP;
-    left.given_up += u32::from(is_given_up);
+    left.given_up += u32::from(left.ackers.remove(alias));
     left.locked_out.remove(alias);
     left.stranded.remove(alias);
     left.leaving.take_if(|leaving| leaving.acker == *alias);

@@ -14,7 +14,6 @@ use crate::{
     event::Now,
     log::{
         command::{Change, Command, RecordKey, RecordValue},
-        format,
         refusal::Refusal,
         state::{State, Versioned},
     },
@@ -37,14 +36,6 @@ pub struct Alteration {
     pub statements_per_second_max: Option<Option<u32>>,
     /// The client certificate that the user must present. `Some(None)` removes the requirement.
     pub certificate: Option<Option<Certificate>>,
-}
-
-fn check_format(state: &State) -> Result<(), Refusal> {
-    if state.format < format::USERS {
-        refuse("some coordinators are too old to store users: upgrade all of them first".to_owned())
-    } else {
-        Ok(())
-    }
 }
 
 /// Refuses rights in unknown keyspaces, because a misspelt name would look like a valid grant. A new user may have them, to
@@ -127,7 +118,6 @@ pub fn create_user(
     request_id: &str,
     now: Now,
 ) -> Result<Command, Refusal> {
-    check_format(state)?;
     if state.users.contains_key(&user.name) {
         return Err(Refusal::Exists {
             reason: format!("user {} exists already", user.name),

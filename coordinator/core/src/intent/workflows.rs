@@ -60,7 +60,7 @@ pub fn draft(
 }
 
 /// A command of the size that the workflow's switch will have.
-pub(super) fn switch_of(state: &State, workflow: &Workflow) -> Command {
+fn switch_of(state: &State, workflow: &Workflow) -> Command {
     let switched = Workflow {
         switched: true,
         ..workflow.clone()
@@ -130,21 +130,7 @@ pub fn check_start(state: &State, health: &Health, new: &Workflow) -> Result<(),
             "a schema change of {keyspace} is running: wait for it"
         ));
     }
-    if let Some(reason) = unproven(state, health, keyspace) {
-        return refuse(reason);
-    }
-    let sets = workflow::sets(state, new);
-    let tablets = sets.iter().flat_map(|it| state.tablets_of(it));
-    let mut reports = tablets.filter_map(|it| Some(&health.get(&it.value.alias)?.report));
-    match reports
-        .find(|it| it.workflows.is_none())
-        .map(|it| &it.tablet.alias)
-    {
-        Some(alias) => refuse(format!(
-            "the agent of {alias} is too old for workflows: upgrade it"
-        )),
-        None => Ok(()),
-    }
+    unproven(state, health, keyspace).map_or(Ok(()), refuse)
 }
 
 fn check_label(state: &State, label: &str) -> Result<(), Refusal> {

@@ -20,7 +20,7 @@ use super::{
 /// The maximum size of one schema change's statements.
 pub const TEXT_BYTES_MAX: usize = 256 * 1024;
 /// The room reserved in a command for adding the caller's identity to its audit events.
-pub(crate) const CALLER_BYTES_MAX: usize = 1_024;
+const CALLER_BYTES_MAX: usize = 1_024;
 
 pub(crate) fn refuse<T>(reason: String) -> Result<T, Refusal> {
     Err(Refusal::Invalid { reason })

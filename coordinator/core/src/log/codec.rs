@@ -2,16 +2,10 @@
 //! [`crate::log::format`]); a newer version is rejected with an error that names it.
 
 use prost::Message;
-use vt_proto::{
-    convert::ConvertError,
-    epoch::Revision,
-    topology::{ReplicaSet, Standing},
-    user::GrantScope,
-    wire,
-};
+use vt_proto::{convert::ConvertError, epoch::Revision, wire};
 
 use crate::log::{
-    command::{CHANGES_MAX, Change, Command, PROPOSAL_BYTES_MAX, RecordKey, RecordValue},
+    command::{Change, Command, RecordKey, RecordValue},
     format,
     refusal::Refusal,
     requests::{CommandResult, fingerprint},
@@ -44,91 +38,12 @@ pub enum CodecError {
     },
 }
 
-/// The lowest format that can express a command, ignoring its size.
-pub(crate) fn format_of(command: &Command) -> u32 {
-    if command.refusal.is_some() {
-        return format::REFUSALS;
-    }
-    let needed = command.changes.iter().map(|change| {
-        let of_key = change.key.kind().format();
-        let of_value = match &change.value {
-            _ if has_text_vindex(change) => format::TEXT_VINDEX,
-            Some(RecordValue::Keyspace(keyspace))
-                if keyspace.online_ddl || keyspace.transaction_mode.is_some() =>
-            {
-                format::WORKFLOWS
-            }
-            Some(RecordValue::Coordinator(it)) if it.standing == Standing::NonVoter => {
-                format::NON_VOTERS
-            }
-            Some(RecordValue::User(user)) if user.has_table_grants() => format::TABLE_RIGHTS,
-            Some(RecordValue::Workflow(it)) if it.as_alter().is_some_and(|it| it.has_ties()) => {
-                format::TIED_TABLES
-            }
-            _ if has_wide_name(change) => format::WIDE_NAMES,
-            Some(RecordValue::ReplicaSet(set)) => of_replica_set(set),
-            Some(RecordValue::User(user)) if user.is_streamer() => format::STREAMS,
-            _ => format::FIRST,
-        };
-        of_key.max(of_value)
-    });
-    needed.max().unwrap_or(format::FIRST)
-}
-
-/// Whether a change stores a vschema with the vindex `text_xxhash`, or a workflow that will switch to one.
-pub(crate) fn has_text_vindex(change: &Change) -> bool {
-    let has_it = |json: &str| json.contains(vt_vschema::vindex::TEXT_XXHASH);
-    match &change.value {
-        Some(RecordValue::VschemaTable(part)) => has_it(&part.spec_json),
-        Some(RecordValue::Workflow(workflow)) => workflow
-            .layout(true)
-            .is_some_and(|(_, parts)| parts.iter().any(|it| has_it(&it.1))),
-        _ => false,
-    }
-}
-
-/// Whether a change uses a keyspace name that the first release did not allow.
-pub(crate) fn has_wide_name(change: &Change) -> bool {
-    match (&change.key, &change.value) {
-        (
-            RecordKey::Keyspace(name)
-            | RecordKey::Shard(name, _)
-            | RecordKey::VschemaTable(name, _),
-            _,
-        ) => name.is_wide(),
-        (_, Some(RecordValue::SchemaChange(change))) => change.keyspace.is_wide(),
-        (_, Some(RecordValue::User(user))) => user
-            .grants
-            .keys()
-            .filter_map(GrantScope::keyspace)
-            .any(|name| name.is_wide()),
-        _ => false,
-    }
-}
-
-/// The format that a replica set's fields need. An older member would silently drop unknown ones, and diverge.
-fn of_replica_set(set: &ReplicaSet) -> u32 {
-    let fields = [
-        (set.leaving.is_some(), format::LEAVING),
-        (!set.locked_out.is_empty(), format::LEAVING),
-        (set.given_up > 0, format::GIVING_UP),
-        (set.raising.is_some(), format::RAISING),
-        (set.writer.is_some(), format::WRITERS),
-        (set.forced_epoch.0 > 0, format::CELLS),
-        (set.lossy_epoch.0 > 0, format::ACCEPTED_LOSSES),
-    ];
-    let said = fields.into_iter().filter(|(is_said, _)| *is_said);
-    said.map(|(_, format)| format)
-        .max()
-        .unwrap_or(format::FIRST)
-}
-
 /// Encodes a command as the data of a log entry.
 pub fn encode_command(command: &Command) -> Vec<u8> {
     if let Some(refusal) = &command.refusal {
         let outcome = Err(refusal.clone());
         let message = wire::Command {
-            version: format_of(command),
+            version: format::PREVIOUS,
             refused: Some(request_to_wire((&command.request_id, &outcome))),
             ..wire::Command::default()
         };
@@ -140,30 +55,22 @@ pub fn encode_command(command: &Command) -> Vec<u8> {
         value: change.value.clone().map(RecordValue::into_wire),
     });
     let events = command.events.iter().cloned();
-    let mut message = wire::Command {
-        version: format_of(command),
+    let message = wire::Command {
+        version: format::PREVIOUS,
         request_id: command.request_id.clone(),
         changes: changes.collect(),
         events: events.map(Into::into).collect(),
         refused: None,
     };
-    if command.changes.len() > CHANGES_MAX || message.encoded_len() > PROPOSAL_BYTES_MAX {
-        message.version = message.version.max(format::LARGE_COMMANDS);
-    }
     message.encode_to_vec()
 }
 
 /// Decodes a command from the data of a log entry.
 pub fn decode_command(bytes: &[u8]) -> Result<Command, CodecError> {
-    command_from(bytes, format::NEWEST)
-}
-
-/// Like [`decode_command`], for a member that supports formats up to `newest`.
-pub(crate) fn command_from(bytes: &[u8], newest: u32) -> Result<Command, CodecError> {
     const WHAT: &str = "log entry";
     let message = wire::Command::decode(bytes)
         .map_err(|source| CodecError::Malformed { what: WHAT, source })?;
-    check_version(WHAT, message.version, newest)?;
+    check_version(WHAT, message.version)?;
     if let Some(refused) = message.refused {
         let refusal = refusal_from_wire(refused);
         return refusal.map_err(|source| CodecError::Invalid { what: WHAT, source });
@@ -233,15 +140,10 @@ pub fn encode_state(state: &State) -> Vec<u8> {
 
 /// Decodes a state from its stored form.
 pub fn decode_state(bytes: &[u8]) -> Result<State, CodecError> {
-    state_from(bytes, format::NEWEST)
-}
-
-/// Like [`decode_state`], for a member that supports formats up to `newest`.
-pub(crate) fn state_from(bytes: &[u8], newest: u32) -> Result<State, CodecError> {
     const WHAT: &str = "stored state";
     let message = wire::StoredState::decode(bytes)
         .map_err(|source| CodecError::Malformed { what: WHAT, source })?;
-    check_version(WHAT, message.version, newest)?;
+    check_version(WHAT, message.version)?;
     state_from_wire(message).map_err(|source| CodecError::Invalid { what: WHAT, source })
 }
 
@@ -252,12 +154,12 @@ impl State {
     }
 }
 
-fn check_version(what: &'static str, found: u32, understood: u32) -> Result<(), CodecError> {
-    if found > understood {
+fn check_version(what: &'static str, found: u32) -> Result<(), CodecError> {
+    if found > format::NEWEST {
         return Err(CodecError::Newer {
             what,
             found,
-            understood,
+            understood: format::NEWEST,
         });
     }
     if found == 0 {

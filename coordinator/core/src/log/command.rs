@@ -61,7 +61,7 @@ pub struct Command {
     pub request_id: String,
     pub changes: Vec<Change>,
     pub events: Vec<AuditEvent>,
-    /// If set, nothing changes and this is stored as the request's outcome. Since [`crate::log::format::REFUSALS`].
+    /// If set, nothing changes and this is stored as the request's outcome.
     pub refusal: Option<Refusal>,
 }
 

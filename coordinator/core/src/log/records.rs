@@ -91,8 +91,6 @@ pub trait Record: Clone + Into<Self::Wire> + TryFrom<Self::Wire, Error = Convert
     type Wire;
     /// The name of this kind in messages, such as `replica set`.
     const NOUN: &'static str;
-    /// The first version of the log format that has this kind of record.
-    const FORMAT: u32;
     /// Whether other records can block the deletion of this kind. Only then does a deletion search for them.
     const IS_HELD: bool = false;
     /// The advice in the error for a reference to a record of this kind that does not exist.
@@ -158,12 +156,6 @@ macro_rules! define_records {
             pub fn written_by(self) -> Option<&'static str> {
                 match self {
                     $(RecordKind::$kind => <$kind as Record>::WRITTEN_BY,)+
-                }
-            }
-
-            pub(crate) fn format(self) -> u32 {
-                match self {
-                    $(RecordKind::$kind => <$kind as Record>::FORMAT,)+
                 }
             }
 

@@ -140,9 +140,6 @@ fn replica_set(
             } => Some(candidate.clone()),
             _ => None,
         },
-        knows_users: knows_users(sources, before, record),
-        has_keyspace_accounts: all_report(sources, record, |it| it.has_keyspace_accounts)
-            .unwrap_or_else(|| before.is_none_or(|it| it.has_keyspace_accounts)),
         lineage: lineage(sources.state, record),
         atomic_commits: atomic_commits(sources, None, record),
         busy: busy(sources, record),
@@ -190,28 +187,6 @@ fn lineage(state: &State, record: &ReplicaSet) -> u64 {
     };
     let of_deletion = record.lossy_epoch.min(record.epoch);
     of_backups.max(record.forced_epoch.max(of_deletion).0)
-}
-
-/// Whether the set's servers have an account for each user. If not, routers log in as `vt_app` for all users, so false
-/// is returned only if an outdated agent or the previous leader's route says so.
-fn knows_users(
-    sources: Sources<'_>,
-    before: Option<&ReplicaSetRoute>,
-    record: &ReplicaSet,
-) -> bool {
-    all_report(sources, record, |it| it.knows_users)
-        .unwrap_or_else(|| before.is_none_or(|it| it.knows_users))
-}
-
-/// Whether `says` holds for the last report of each of the set's tablets. `None`: none has reported to this leader.
-fn all_report(
-    sources: Sources<'_>,
-    record: &ReplicaSet,
-    says: impl Fn(&vt_proto::report::Report) -> bool,
-) -> Option<bool> {
-    let tablets = sources.members.of_set(&record.name);
-    let heard = tablets.filter_map(|alias| sources.health.get(alias));
-    heard.map(|it| says(&it.report)).reduce(|all, it| all && it)
 }
 
 /// A set serves when stable, and serves slowly in a switchover until writes are held, unless its primary's mysqld is

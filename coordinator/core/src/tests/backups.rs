@@ -9,7 +9,6 @@ use vt_proto::{
         RestoreState, Store,
     },
     task::{ArchiveReport, Job, JobKind, JobReport, TaskProblem, TaskReports},
-    topology::{Coordinator, Standing},
     wire,
 };
 
@@ -20,7 +19,6 @@ use crate::{
         backups::{BackupChange, LeaderView},
         restores::{Planned, What, Wish},
     },
-    log::command::RecordValue,
 };
 
 fn store() -> Store {
@@ -36,7 +34,7 @@ fn store() -> Store {
 impl Stage {
     /// A stable set with a daily schedule, whose first backup is being copied.
     fn backed_up() -> Self {
-        let mut stage = Self::stable_in(format::BACKUPS);
+        let mut stage = Self::stable(1);
         stage.now.unix_ms = 20_000 * DAY_MS;
         stage.wish(|leader| leader.add_store(&store())).unwrap();
         stage
@@ -142,48 +140,10 @@ impl Stage {
 }
 
 #[test]
-fn the_log_format_is_raised_only_when_the_first_backup_store_is_added() {
-    let mut stage = Stage::stable_in(format::UNASKED);
-    for id in [1, 2] {
-        let member = Coordinator {
-            id,
-            address: format!("c{id}:1"),
-            directory_id: String::new(),
-            standing: Standing::Voter,
-            formats: format::UNASKED,
-        };
-        stage
-            .core
-            .state
-            .put(Revision(1), RecordValue::Coordinator(member));
-    }
-    let add = |upgraded: &[u64]| {
-        let core = &stage.core;
-        let commit = core.leader_view(stage.now).add_store(&store()).unwrap();
-        let understood = |id| upgraded.contains(&id).then_some(format::BACKUPS);
-        intent::within_format(
-            core.state(),
-            core.health(),
-            understood,
-            commit.into_command("add"),
-        )
-    };
-    let (refused, added) = (add(&[1]).unwrap_err(), add(&[1, 2]).unwrap());
-    assert!(refused.to_string().contains("coordinator 2"));
-    assert_eq!(stage.core.desired(&alias(1)).unwrap().tasks, None);
-    assert!(codec::state_from(&codec::encode_state(stage.core.state()), format::UNASKED).is_ok());
-    stage.submit(added).unwrap();
-    assert!(codec::state_from(&codec::encode_state(stage.core.state()), format::UNASKED).is_err());
-}
-
-#[test]
 fn a_scheduled_backup_is_taken_verified_and_repeated_and_is_reported_when_overdue() {
     let generation = |stage: &Stage| stage.core.desired(&alias(0)).unwrap().generation;
     let mut stage = Stage::proven();
-    assert_eq!(
-        generation(&stage),
-        generation(&Stage::stable_in(format::BACKUPS))
-    );
+    assert_eq!(generation(&stage), generation(&Stage::stable(1)));
     stage.later(2 * HOUR_MS);
     assert_eq!(stage.states(), [BackupState::Verified]);
     let id = stage.context().newest_proven().unwrap().id.clone();

@@ -12,7 +12,7 @@ use crate::{
 
 /// Stable replica sets, each with a tablet in the cell of each letter. Tablets are numbered through all sets.
 pub(super) fn spread(sets: u32, cells: &str) -> Stage {
-    let mut stage = Stage::empty(format::NEWEST);
+    let mut stage = Stage::empty();
     let size = cells.len() as u32;
     for (index, cell) in (0..sets * size).zip(cells.chars().cycle()) {
         let mut report = fresh_report(index);

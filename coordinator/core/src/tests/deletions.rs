@@ -1,6 +1,6 @@
 //! Tests of deleting permanently lost tablets: when it is allowed, and how the replica set continues.
 
-use vt_proto::topology::{Coordinator, Standing, VschemaTable};
+use vt_proto::topology::VschemaTable;
 
 use super::*;
 use crate::log::{records::RecordValue, set_members::SetMembers};
@@ -54,75 +54,54 @@ fn a_primary_or_semi_sync_replica_cannot_be_deleted() {
 
 /// Routers also raise a sequence above the ids in use when the lineage of its replica set rises.
 #[test]
-fn after_an_accepted_loss_the_next_primary_skips_ids_whatever_the_format() {
-    for (understood, lineage) in [
-        (Some(format::NEWEST), 2),
-        (Some(format::WORKFLOWS), 0),
-        (None, 0),
-    ] {
-        let mut stage = Stage::stable_in(format::UNASKED);
-        let member = Coordinator {
-            id: 1,
-            address: "c1:1".to_owned(),
-            directory_id: String::new(),
-            standing: Standing::Voter,
-            formats: format::UNASKED,
-        };
-        let sequence = VschemaTable {
-            keyspace: "shop".parse().unwrap(),
-            table: "ids".to_owned(),
-            spec_json: r#"{"type":"sequence"}"#.to_owned(),
-        };
-        for value in [
-            RecordValue::Coordinator(member),
-            RecordValue::VschemaTable(sequence),
-        ] {
-            stage.core.state.put(Revision(1), value);
-        }
-        lose_source(&mut stage, 1);
-        stage.pass(4_000, &[0, 2]);
-        let (state, health) = (stage.core.state(), stage.core.health());
-        let command = intent::delete_tablet(state, health, &alias(2), true, "delete", stage.now);
-        let command =
-            intent::within_format(state, health, |_| understood, command.unwrap()).unwrap();
-        let warns = command.events[0]
-            .message
-            .ends_with(intent::SEQUENCES_UNCHECKED);
-        let mut before_failover = stage.core.clone();
-        for change in &command.changes {
-            let value = change.value.clone().into_iter();
-            value.for_each(|it| before_failover.state.put(Revision(2), it));
-        }
-        let core = std::mem::replace(&mut stage.core, before_failover);
-        assert!(stage.scratch_routes().replica_sets[0].lineage < 2);
-        stage.core = core;
-        stage.submit(command).unwrap();
-        stage.pass(200, &[0, 2]);
-        assert_eq!(stage.set(0).epoch, Epoch(2));
-        assert_eq!(stage.scratch_routes().replica_sets[0].lineage, lineage);
-        assert_eq!(warns, lineage == 0);
-        stage.revoke(1);
-        stage.pass(400, &[0, 2]);
-        assert_eq!(stage.set(0).primary, Some(alias(1)));
-        let skips_at = |stage: &Stage| {
-            let state = stage.core.state();
-            let desired =
-                crate::publish::desired::desired(state, &SetMembers::of(state), &alias(1));
-            desired.unwrap().forced_epoch
-        };
-        assert_eq!(skips_at(&stage), Epoch(2));
-        stage.serve(1);
-        stage.pass(200, &[0, 2]);
-        assert_eq!(stage.set(0).phase, Phase::Stable);
-        // A later primary does not skip again: it finds the row of epoch 2.
-        let mut later = stage.set(0).clone();
-        (later.epoch, later.phase) = (Epoch(3), Phase::Establishing);
-        stage
-            .core
-            .state
-            .put(Revision(99), RecordValue::ReplicaSet(later));
-        assert!(skips_at(&stage) <= Epoch(2));
+fn after_an_accepted_loss_the_next_primary_skips_ids() {
+    let mut stage = Stage::stable(1);
+    let sequence = VschemaTable {
+        keyspace: "shop".parse().unwrap(),
+        table: "ids".to_owned(),
+        spec_json: r#"{"type":"sequence"}"#.to_owned(),
+    };
+    stage
+        .core
+        .state
+        .put(Revision(1), RecordValue::VschemaTable(sequence));
+    lose_source(&mut stage, 1);
+    stage.pass(4_000, &[0, 2]);
+    let (state, health) = (stage.core.state(), stage.core.health());
+    let command = intent::delete_tablet(state, health, &alias(2), true, "delete", stage.now);
+    let command = command.unwrap();
+    let mut before_failover = stage.core.clone();
+    for change in &command.changes {
+        let value = change.value.clone().into_iter();
+        value.for_each(|it| before_failover.state.put(Revision(2), it));
     }
+    let core = std::mem::replace(&mut stage.core, before_failover);
+    assert!(stage.scratch_routes().replica_sets[0].lineage < 2);
+    stage.core = core;
+    stage.submit(command).unwrap();
+    stage.pass(200, &[0, 2]);
+    assert_eq!(stage.set(0).epoch, Epoch(2));
+    assert_eq!(stage.scratch_routes().replica_sets[0].lineage, 2);
+    stage.revoke(1);
+    stage.pass(400, &[0, 2]);
+    assert_eq!(stage.set(0).primary, Some(alias(1)));
+    let skips_at = |stage: &Stage| {
+        let state = stage.core.state();
+        let desired = crate::publish::desired::desired(state, &SetMembers::of(state), &alias(1));
+        desired.unwrap().forced_epoch
+    };
+    assert_eq!(skips_at(&stage), Epoch(2));
+    stage.serve(1);
+    stage.pass(200, &[0, 2]);
+    assert_eq!(stage.set(0).phase, Phase::Stable);
+    // A later primary does not skip again: it finds the row of epoch 2.
+    let mut later = stage.set(0).clone();
+    (later.epoch, later.phase) = (Epoch(3), Phase::Establishing);
+    stage
+        .core
+        .state
+        .put(Revision(99), RecordValue::ReplicaSet(later));
+    assert!(skips_at(&stage) <= Epoch(2));
 }
 
 /// The primary and one of two ackers are lost. The remaining acker may lack acknowledged writes.

@@ -53,7 +53,7 @@ fn a_drained_primary_switches_over_if_there_is_a_suitable_replica() {
         ),
     ];
     for (case, indexes, spoil, then) in cases {
-        let mut stage = Stage::stable_in(format::DRAINS);
+        let mut stage = Stage::stable(1);
         spoil(&mut stage);
         stage.everybody_reports();
         drain(&mut stage, indexes, true).unwrap();
@@ -82,7 +82,7 @@ fn a_drained_primary_switches_over_if_there_is_a_suitable_replica() {
 
 #[test]
 fn a_rolled_back_drain_switchover_is_retried_after_a_pause_until_undrained() {
-    let mut stage = Stage::stable_in(format::DRAINS);
+    let mut stage = Stage::stable(1);
     drain(&mut stage, &[0], true).unwrap();
     stage.pass(500, &[]);
     assert!(matches!(stage.set(0).phase, Phase::Switching { .. }));
@@ -111,7 +111,7 @@ fn a_rolled_back_drain_switchover_is_retried_after_a_pause_until_undrained() {
 #[test]
 fn a_drained_tablet_is_the_last_choice_in_a_failover() {
     for (drained, then) in [(1, 2), (2, 1)] {
-        let mut stage = Stage::stable_in(format::DRAINS);
+        let mut stage = Stage::stable(1);
         drain(&mut stage, &[drained], true).unwrap();
         stage.exit(0);
         stage.reports(0);
@@ -126,7 +126,7 @@ fn a_drained_tablet_is_the_last_choice_in_a_failover() {
 
 #[test]
 fn drain_requests_are_idempotent_and_invalid_ones_are_explained() {
-    let mut stage = Stage::stable_in(format::DRAINS);
+    let mut stage = Stage::stable(1);
     for drained in [true, true, false, false] {
         drain(&mut stage, &[1], drained).unwrap();
         let known = stage.core.state().drains.contains_key(&alias(1));
@@ -139,14 +139,11 @@ fn drain_requests_are_idempotent_and_invalid_ones_are_explained() {
         let refusal = drain(&mut stage, indexes, true).unwrap_err();
         assert!(refusal.to_string().contains(words), "{refusal}");
     }
-    let mut old = Stage::stable(1);
-    let refusal = drain(&mut old, &[1], true).unwrap_err();
-    assert!(refusal.to_string().contains("upgrade"), "{refusal}");
 }
 
 #[test]
 fn a_primary_that_is_about_to_be_stopped_triggers_a_switchover() {
-    let mut stage = Stage::stable_in(format::NEWEST);
+    let mut stage = Stage::stable(1);
     // Stopping a replica causes no switchover, and that replica is not chosen as the next primary.
     stage.report(1).stop_asked = true;
     stage.everybody_reports();
@@ -162,7 +159,7 @@ fn a_primary_that_is_about_to_be_stopped_triggers_a_switchover() {
 
 #[test]
 fn a_stopping_primary_without_a_successor_is_reported_as_blocked() {
-    let mut stage = Stage::stable_in(format::NEWEST);
+    let mut stage = Stage::stable(1);
     for index in [0, 1, 2] {
         stage.report(index).stop_asked = true;
     }
@@ -207,7 +204,7 @@ fn schema_tasks(stage: &Stage) -> Vec<u64> {
 
 #[test]
 fn a_switchover_waits_for_a_running_schema_change() {
-    let mut stage = Stage::stable_in(format::DRAINS);
+    let mut stage = Stage::stable(1);
     change_schema(&mut stage, 10);
     drain(&mut stage, &[0], true).unwrap();
     stage.pass(1_000, &[]);
@@ -227,7 +224,7 @@ fn a_switchover_waits_for_a_running_schema_change() {
 /// Schema changes travel in the same desired state as the epoch, so that message must stay small.
 #[test]
 fn many_large_schema_changes_are_sent_to_the_primary_in_batches() {
-    let mut stage = Stage::stable_in(format::DRAINS);
+    let mut stage = Stage::stable(1);
     for _ in 0..12 {
         change_schema(&mut stage, 100 << 10);
     }

@@ -57,43 +57,39 @@ fn write_itself(stage: &mut Stage, index: u32, server_uuid: &str) {
 /// The ackers were given a new address for the primary, which makes them forget its server UUID.
 #[test]
 fn a_failover_keeps_transactions_from_a_primary_whose_address_changed() {
-    for format in [format::FIRST, format::NEWEST] {
-        let mut stage = Stage::stable_in(format);
-        stage.exit(0);
-        stage.reports(0);
-        for index in [1, 2] {
-            stage.position(index, "A:1-10", "A:1-10");
-            stage.revoke(index);
-            stage.reports(index);
-        }
-        let all = "A:1-10,B:1-4";
-        stage.serve(1);
-        stage.position(1, all, all);
-        for index in [0, 2] {
-            stage.come_back(index, 1, all);
-        }
-        stage.everybody_reports();
-        stage.pass(1_000, &[]);
-        assert_eq!(stage.set(0).ackers, [alias(0), alias(2)].into());
-        for index in [0, 2] {
-            let replication = stage.replication(index);
-            replication.io = ThreadState::Connecting;
-            replication.source_uuid = None;
-        }
-        stage.everybody_reports();
-        stage.exit(1);
-        if format >= format::WRITERS {
-            // The primary's agent does not know its server UUID either.
-            stage.report(1).server_uuid = None;
-        }
-        stage.reports(1);
-        for index in [0, 2] {
-            stage.revoke(index);
-            stage.reports(index);
-        }
-        assert_eq!(
-            (stage.set(0).epoch, &stage.set(0).start_gtid),
-            (Epoch(3), &gtids(all))
-        );
+    let mut stage = Stage::stable(1);
+    stage.exit(0);
+    stage.reports(0);
+    for index in [1, 2] {
+        stage.position(index, "A:1-10", "A:1-10");
+        stage.revoke(index);
+        stage.reports(index);
     }
+    let all = "A:1-10,B:1-4";
+    stage.serve(1);
+    stage.position(1, all, all);
+    for index in [0, 2] {
+        stage.come_back(index, 1, all);
+    }
+    stage.everybody_reports();
+    stage.pass(1_000, &[]);
+    assert_eq!(stage.set(0).ackers, [alias(0), alias(2)].into());
+    for index in [0, 2] {
+        let replication = stage.replication(index);
+        replication.io = ThreadState::Connecting;
+        replication.source_uuid = None;
+    }
+    stage.everybody_reports();
+    stage.exit(1);
+    // The primary's agent does not know its server UUID either.
+    stage.report(1).server_uuid = None;
+    stage.reports(1);
+    for index in [0, 2] {
+        stage.revoke(index);
+        stage.reports(index);
+    }
+    assert_eq!(
+        (stage.set(0).epoch, &stage.set(0).start_gtid),
+        (Epoch(3), &gtids(all))
+    );
 }

@@ -3,7 +3,6 @@
 use vt_proto::{
     audit::FindingId,
     report::{DiskProbe, DiskState, LockHolder, LockQueue, WriteCause, WriteFailure, WriteProbe},
-    user::{PasswordHashes, User},
     wire::{HostFacts, HostPart, ProcessFacts},
 };
 
@@ -128,7 +127,7 @@ fn each_replica_set_fault_is_reported_as_the_expected_problems() {
         (|it| hold(it, 1_000), "held"),
     ];
     for (fault, expected) in cases {
-        let mut stage = Stage::stable_in(format::NEWEST);
+        let mut stage = Stage::stable(1);
         fault(&mut stage);
         stage.everybody_reports();
         assert_eq!(found(&stage, &group(&stage, 0), None), expected);
@@ -184,33 +183,6 @@ fn a_long_wait_for_a_lock_names_the_blocker() {
             "{finding:?}"
         );
     }
-}
-
-#[test]
-fn one_agent_without_per_user_accounts_makes_all_users_share_one_account() {
-    let mut stage = Stage::stable_in(format::NEWEST);
-    for index in [0, 1] {
-        stage.report(index).knows_users = true;
-    }
-    stage.everybody_reports();
-    assert_eq!(ids(&stage), "", "there are no users");
-    let user = User {
-        name: "app".parse().unwrap(),
-        password: PasswordHashes {
-            native: [0xAB; 20],
-            sha2: [0xCD; 32],
-        },
-        grants: BTreeMap::new(),
-        connections_max: None,
-        statements_per_second_max: None,
-        certificate: None,
-    };
-    let command = intent::create_user(stage.core.state(), user, "user", stage.now);
-    stage.submit(command.unwrap()).unwrap();
-    assert_eq!(ids(&stage), "shared-account");
-    stage.report(2).knows_users = true;
-    stage.everybody_reports();
-    assert_eq!(ids(&stage), "");
 }
 
 #[test]
@@ -335,7 +307,7 @@ fn an_agent_may_restart_unless_another_tablet_is_down() {
 
 #[test]
 fn while_a_tablet_is_drained_no_other_in_its_replica_set_may_stop_or_start_a_one_at_a_time_drain() {
-    let mut stage = Stage::stable_in(format::DRAINS);
+    let mut stage = Stage::stable(1);
     let drain = |stage: &Stage, index| {
         intent::check_exclusive_drain(stage.core.state(), &[alias(index)])?;
         intent::set_drained(
@@ -356,7 +328,7 @@ fn while_a_tablet_is_drained_no_other_in_its_replica_set_may_stop_or_start_a_one
 
 #[test]
 fn the_primary_restarts_in_place_while_failovers_are_paused() {
-    let mut stage = Stage::stable_in(format::HOLDS);
+    let mut stage = Stage::stable(1);
     hold(&mut stage, 60_000);
     stage.exit(0);
     stage.everybody_reports();
@@ -370,7 +342,7 @@ fn the_primary_restarts_in_place_while_failovers_are_paused() {
 fn a_lost_primary_is_replaced_when_the_failover_pause_ends() {
     let ends: [fn(&mut Stage); 2] = [|it| hold(it, 0), |it| it.now.unix_ms += 60_000];
     for end in ends {
-        let mut stage = Stage::stable_in(format::HOLDS);
+        let mut stage = Stage::stable(1);
         hold(&mut stage, 60_000);
         for replica in [1, 2] {
             stage.replication(replica).heartbeat_age_ms = Some(5_000);

@@ -27,7 +27,7 @@ fn asked(dump: Option<Position>) -> Follow {
 
 impl Stage {
     fn new_set() -> Self {
-        let mut stage = Self::stable_in(format::FOLLOWS);
+        let mut stage = Self::stable(1);
         stage.all(|it| it.mysql_version = Some(80_403));
         stage
     }
@@ -55,11 +55,7 @@ impl Stage {
     }
 
     fn level() -> Self {
-        Self::level_in(format::FOLLOWS)
-    }
-
-    fn level_in(format: u32) -> Self {
-        let mut stage = Self::stable_in(format);
+        let mut stage = Self::stable(1);
         stage.all(|it| it.mysql_version = Some(80_403));
         stage
             .at_desk(|leader, id| leader.follow(&asked(None), id))
@@ -95,7 +91,7 @@ fn no_primary_is_chosen_until_all_tablets_stop_replicating_from_the_external_ser
 
 #[test]
 fn a_way_back_blocks_what_the_old_server_cannot_follow_until_it_is_given_up() {
-    let mut stage = Stage::level_in(format::WAYS_BACK);
+    let mut stage = Stage::level();
     let (set, shop) = (set_name(0), "shop".parse().unwrap());
     let change = |stage: &mut Stage, action| {
         stage.at_desk(|leader, id| leader.change_way_back(&set_name(0), action, id))
@@ -124,7 +120,7 @@ fn a_way_back_blocks_what_the_old_server_cannot_follow_until_it_is_given_up() {
     assert_eq!(refusal(&stage), None);
     assert!(stage.core.state().keyspaces.contains_key(&shop));
 
-    let mut stage = Stage::level_in(format::WAYS_BACK);
+    let mut stage = Stage::level();
     for action in [Action::Open, Action::Return] {
         change(&mut stage, action).unwrap();
     }

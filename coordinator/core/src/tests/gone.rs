@@ -29,7 +29,7 @@ fn put_into(stage: &mut Stage, change: impl FnOnce(&mut ReplicaSet)) {
 
 #[test]
 fn a_spare_replica_replaces_unreachable_semi_sync_replicas() {
-    let mut stage = Stage::stable_in(format::NEWEST);
+    let mut stage = Stage::stable(1);
     add_spare(&mut stage);
     stage.pass(1_000, &[]);
     assert_eq!(stage.set(0).ackers, [alias(1), alias(2)].into());
@@ -45,7 +45,7 @@ fn a_spare_replica_replaces_unreachable_semi_sync_replicas() {
 /// A tablet promised a higher epoch: its host was in another replica set, or was down when coordinators were restored.
 #[test]
 fn a_tablet_that_has_seen_a_higher_epoch_does_not_block_removing_a_semi_sync_replica() {
-    let mut stage = Stage::stable_in(format::NEWEST);
+    let mut stage = Stage::stable(1);
     add_spare(&mut stage);
     stage.pass(2_000, &[2]);
     stage.report(3).promised = Epoch(50);
@@ -64,7 +64,7 @@ fn a_tablet_that_has_seen_a_higher_epoch_does_not_block_removing_a_semi_sync_rep
 /// The only acker has a full disk and is disconnected, and no tablet can replace the primary.
 #[test]
 fn a_returning_tablet_becomes_a_semi_sync_replica_when_no_other_can_acknowledge_commits() {
-    let mut stage = Stage::stable_in(format::NEWEST);
+    let mut stage = Stage::stable(1);
     put_into(&mut stage, |set| {
         set.ackers = [alias(1)].into();
         set.locked_out = [alias(2)].into();
@@ -121,10 +121,10 @@ fn unreachable_semi_sync_replicas_do_not_displace_a_live_one_after_a_switchover(
 
 #[test]
 fn a_new_tablets_replication_account_is_locked_until_it_has_stopped_sending_semi_sync_acks() {
-    let mut stage = Stage::stable_in(format::NEWEST);
+    let mut stage = Stage::stable(1);
     add_spare(&mut stage);
     assert!(refused(&stage).is_empty(), "it has");
-    let mut stage = Stage::stable_in(format::NEWEST);
+    let mut stage = Stage::stable(1);
     let mut stranger = fresh_report(3);
     stranger.tablet.replica_set = set_name(0);
     stage.reports.insert(3, stranger);
@@ -154,7 +154,7 @@ fn the_primary_restarts_when_its_waiting_commits_block_a_clone() {
         (&[1, 2], false, false),
         (&[1], true, false),
     ] {
-        let mut stage = Stage::stable_in(format::NEWEST);
+        let mut stage = Stage::stable(1);
         add_spare(&mut stage);
         stage.report(3).replication = None;
         stage.report(3).awaits_copy = awaits_copy;
@@ -168,7 +168,7 @@ fn the_primary_restarts_when_its_waiting_commits_block_a_clone() {
     }
     // Here the ackers themselves need a clone: their data directories are new, so the primary seems cut off from them.
     // A pending change to a stricter durability policy also waits for them.
-    let mut stage = Stage::stable_in(format::NEWEST);
+    let mut stage = Stage::stable(1);
     put_into(&mut stage, |set| {
         set.raising = Some(Raising {
             acks: 2,
@@ -190,7 +190,7 @@ fn the_primary_restarts_when_its_waiting_commits_block_a_clone() {
 #[test]
 fn a_primary_that_restarts_for_a_clone_is_not_failed_over() {
     for (awaits_copy, epoch) in [(true, Epoch(1)), (false, Epoch(2))] {
-        let mut stage = Stage::stable_in(format::NEWEST);
+        let mut stage = Stage::stable(1);
         add_spare(&mut stage);
         put_into(&mut stage, |set| {
             set.durability = Durability::SemiSync {

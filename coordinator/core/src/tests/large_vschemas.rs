@@ -1,8 +1,7 @@
-//! Tests of vschemas with thousands of tables: their limits, the size of their log commands, and the log format needed.
+//! Tests of vschemas with thousands of tables: their limits, and the size of their log commands.
 
 use vt_proto::{
     ids::KeyspaceName,
-    topology::{Coordinator, Standing},
     workflow::{Kind, Sharding},
 };
 use vt_vschema::limits;
@@ -10,7 +9,7 @@ use vt_vschema::limits;
 use super::*;
 use crate::{
     intent::workflows,
-    log::{apply::apply, command::RecordValue, vschema::BESIDES},
+    log::{apply::apply, vschema::BESIDES},
 };
 
 const NOW: Now = Now {
@@ -31,72 +30,37 @@ fn parts(tables: usize) -> Vec<(String, String)> {
         .collect()
 }
 
-/// A state with the unsharded keyspace `shop` and one coordinator, whose log format does not allow large commands.
+/// A state with the unsharded keyspace `shop`.
 fn state() -> State {
-    let mut state = Stage::stable_in(format::WORKFLOWS).core.state().clone();
-    let coordinator = Coordinator {
-        id: 1,
-        address: "h:1".to_owned(),
-        directory_id: "d".to_owned(),
-        standing: Standing::Voter,
-        formats: format::WORKFLOWS,
-    };
-    state.put(Revision(1), RecordValue::Coordinator(coordinator));
+    let mut state = Stage::stable(1).core.state().clone();
     let created = intent::create_keyspace(&state, &shop(), None, "shop", NOW);
-    commit(&mut state, created.unwrap(), format::WORKFLOWS).unwrap();
+    commit(&mut state, &created.unwrap()).unwrap();
     state
 }
 
-/// Commits a command like the leader, with coordinators that know format `understood`. Returns the number of changes.
-fn commit(state: &mut State, command: Command, understood: u32) -> Result<usize, Refusal> {
-    let command = intent::within_format(state, &Default::default(), |_| Some(understood), command)?;
-    let command = codec::command_from(&codec::encode_command(&command), understood).unwrap();
+/// Returns the number of changes.
+fn commit(state: &mut State, command: &Command) -> Result<usize, Refusal> {
+    let command = codec::decode_command(&codec::encode_command(command)).unwrap();
     let index = state.applied + 1;
     apply(state, index, &command).map(|_| command.changes.len())
 }
 
 #[test]
-fn a_large_vschema_raises_the_log_format_and_is_then_altered_with_small_commands() {
+fn a_large_vschema_is_stored_at_once_and_is_then_altered_with_small_commands() {
     let mut state = state();
-    let small = intent::apply_vschema(&state, &shop(), parts(100), "small", NOW).unwrap();
-    commit(&mut state, small, format::NEWEST).unwrap();
-    assert_eq!(state.format, format::WORKFLOWS);
-
     let large = intent::apply_vschema(&state, &shop(), parts(5_000), "large", NOW).unwrap();
-    let index = state.applied + 1;
-    assert!(apply(&mut state.clone(), index, &large).is_err());
-    let refusal = commit(&mut state, large.clone(), format::WORKFLOWS).unwrap_err();
-    assert!(refusal.to_string().contains("too old"), "{refusal}");
-    commit(&mut state, large, format::NEWEST).unwrap();
-    assert_eq!(
-        (state.format, state.vschema_tables.len()),
-        (format::LARGE_COMMANDS, 5_001)
-    );
+    let mut of_stored_log = state.clone();
+    of_stored_log.format = format::LARGE_COMMANDS - 1;
+    assert!(commit(&mut of_stored_log, &large).is_err());
+    commit(&mut state, &large).unwrap();
+    assert_eq!(state.vschema_tables.len(), 5_001);
 
     let asked = ("ALTER VSCHEMA ON more ADD VINDEX hash(id)", "ann");
     let altered = intent::alter_vschema(&state, &shop(), asked, "alter", NOW).unwrap();
-    assert_eq!(commit(&mut state, altered, format::NEWEST), Ok(2));
+    assert_eq!(commit(&mut state, &altered), Ok(2));
     let deleted = intent::delete_keyspace(&state, &shop(), "delete", NOW).unwrap();
-    commit(&mut state, deleted, format::NEWEST).unwrap();
+    commit(&mut state, &deleted).unwrap();
     assert!(state.vschema_tables.is_empty());
-}
-
-#[test]
-fn starting_to_shard_raises_the_log_format_if_the_final_commit_will_be_large() {
-    for (tables, expected) in [(100, format::WORKFLOWS), (700, format::LARGE_COMMANDS)] {
-        let mut state = state();
-        let kind = Kind::ShardKeyspace(Sharding {
-            shards: 2,
-            vschema: parts(tables),
-            ..Sharding::default()
-        });
-        let workflow = workflows::draft(&state, &shop(), kind, NOW).unwrap();
-        let started =
-            workflows::start(&state, &Default::default(), workflow, "start", NOW).unwrap();
-        assert!(codec::encode_command(&started).len() < command::PROPOSAL_BYTES_MAX);
-        commit(&mut state, started, format::NEWEST).unwrap();
-        assert_eq!(state.format, expected, "{tables} tables");
-    }
 }
 
 #[test]
@@ -126,19 +90,4 @@ fn an_oversized_vschema_is_refused_with_the_exceeded_limit() {
     );
     let refusal = intent::alter_vschema(&state, &shop(), (&long, "ann"), "x", NOW).unwrap_err();
     assert!(refusal.to_string().contains("1 MiB"), "{refusal}");
-}
-
-#[test]
-fn a_vschema_with_the_text_vindex_needs_all_programs_upgraded() {
-    let mut state = state();
-    let besides = r#"{"sharded":true,"vindexes":{"words":{"type":"text_xxhash"}}}"#;
-    let parts = vec![(BESIDES.to_owned(), besides.to_owned())];
-    let command = intent::apply_vschema(&state, &shop(), parts, "text", NOW).unwrap();
-    let old_agents = Stage::stable_in(format::WORKFLOWS);
-    let (health, newest) = (old_agents.core.health(), |_| Some(format::NEWEST));
-    let refusal = intent::within_format(&state, health, newest, command.clone()).unwrap_err();
-    assert!(refusal.to_string().contains("too old for the vindex"));
-    assert!(commit(&mut state, command.clone(), format::WORKFLOWS).is_err());
-    commit(&mut state, command, format::NEWEST).unwrap();
-    assert_eq!(state.format, format::TEXT_VINDEX);
 }

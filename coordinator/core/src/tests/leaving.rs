@@ -8,7 +8,7 @@ use crate::failover::leaving::{LOST_MS, STEP_MS, still_locked_out};
 
 /// A stable set in the newest format, in which only tablet 2 has lost its replication connection.
 fn losing() -> Stage {
-    let mut stage = Stage::stable_in(format::NEWEST);
+    let mut stage = Stage::stable(1);
     stage.replication(2).io = ThreadState::Connecting;
     stage
 }
@@ -76,7 +76,7 @@ fn a_replica_leaves_semi_sync_once_it_stops_acknowledging_and_others_have_its_tr
 
 #[test]
 fn a_replica_that_needs_a_clone_is_first_removed_from_the_semi_sync_replicas() {
-    let mut stage = Stage::stable_in(format::NEWEST);
+    let mut stage = Stage::stable(1);
     stage.exit(0);
     stage.reports(0);
     for index in [1, 2] {
@@ -102,7 +102,7 @@ fn a_replica_that_needs_a_clone_is_first_removed_from_the_semi_sync_replicas() {
 
 #[test]
 fn a_replica_with_an_errant_transaction_is_first_removed_from_the_semi_sync_replicas() {
-    let mut stage = Stage::stable_in(format::NEWEST);
+    let mut stage = Stage::stable(1);
     let own = stage.report(2).server_uuid.clone().unwrap();
     let before = stage.report(2).gtid.clone().unwrap();
     stage.pass(3 * LOST_MS, &[]);
@@ -124,7 +124,7 @@ fn a_replica_with_an_errant_transaction_is_first_removed_from_the_semi_sync_repl
 
 #[test]
 fn a_replica_whose_applier_is_stuck_is_first_removed_from_the_semi_sync_replicas() {
-    let mut stage = Stage::stable_in(format::NEWEST);
+    let mut stage = Stage::stable(1);
     let replication = stage.replication(2);
     replication.sql = ThreadState::Off;
     replication.applier_error = Some("the row to change is not here".to_owned());
@@ -141,7 +141,7 @@ fn a_replica_whose_applier_is_stuck_is_first_removed_from_the_semi_sync_replicas
 /// After each restart of its stuck applier, a tablet briefly seems to replicate. That must not make it an acker again.
 #[test]
 fn a_replica_with_a_stuck_applier_does_not_rejoin_semi_sync_until_it_is_cloned() {
-    let mut stage = Stage::stable_in(format::NEWEST);
+    let mut stage = Stage::stable(1);
     stage.replication(2).stuck = true;
     stage.pass(LOST_MS, &[]);
     assert_eq!(stage.set(0).leaving, leaving(false));
@@ -163,7 +163,7 @@ fn a_replica_with_a_stuck_applier_does_not_rejoin_semi_sync_until_it_is_cloned()
 #[test]
 fn a_replica_with_an_applier_error_is_not_promoted() {
     for (received, has_more) in [("A:1-12", true), ("A:1-10", false)] {
-        let mut stage = Stage::stable_in(format::NEWEST);
+        let mut stage = Stage::stable(1);
         stage.position(1, "A:1-10", "A:1-10");
         stage.position(2, "A:1-9", received);
         let replication = stage.replication(2);
@@ -194,7 +194,7 @@ fn a_replica_with_an_applier_error_is_not_promoted() {
 /// Clients may retry a statement that crashes mysqld on each new primary, so operators are told of repeated crashes.
 #[test]
 fn repeated_primary_crashes_are_pointed_out_in_the_audit_log() {
-    let mut stage = Stage::stable_in(format::NEWEST);
+    let mut stage = Stage::stable(1);
     stage.position(2, "A:1-10", "A:1-12");
     let replication = stage.replication(2);
     replication.sql = ThreadState::Off;
@@ -296,7 +296,7 @@ fn the_removal_of_a_semi_sync_replica_is_rolled_back_if_it_is_still_needed() {
 /// lock-out) until the acker has stopped replicating.
 #[test]
 fn the_replication_account_of_an_unreachable_semi_sync_replica_is_locked() {
-    let mut stage = Stage::stable_in(format::NEWEST);
+    let mut stage = Stage::stable(1);
     stage.pass(LOST_MS - 400, &[2]);
     assert_eq!(stage.set(0).leaving, None, "a moment is no loss");
     stage.pass(800, &[2]);
@@ -352,7 +352,7 @@ pub fn refused(stage: &Stage) -> Vec<String> {
 /// A locked-out acker that is needed after all may connect and acknowledge again: it is still recorded as an acker.
 #[test]
 fn a_replication_account_is_unlocked_if_its_replica_is_needed_for_semi_sync_again() {
-    let mut stage = Stage::stable_in(format::NEWEST);
+    let mut stage = Stage::stable(1);
     stage.pass(LOST_MS + 400, &[2]);
     assert_eq!(refused(&stage), [account(2)]);
     stage.replication(1).io = ThreadState::Connecting;
@@ -380,7 +380,7 @@ fn a_replica_that_stops_reporting_while_leaving_semi_sync_has_its_replication_ac
 #[test]
 fn replication_accounts_stay_locked_only_if_the_same_server_stays_primary() {
     let old = {
-        let mut stage = Stage::stable_in(format::NEWEST);
+        let mut stage = Stage::stable(1);
         let mut old = stage.set(0).clone();
         old.locked_out = [alias(1), alias(2)].into();
         stage.reports(0);
@@ -392,15 +392,6 @@ fn replication_accounts_stay_locked_only_if_the_same_server_stays_primary() {
     };
     assert_eq!(stay(0, &[1]), [alias(2)].into());
     assert_eq!(stay(1, &[2]), [].into());
-}
-
-/// While one coordinator is too old for acker removal, no log entry is written that this coordinator cannot read.
-#[test]
-fn semi_sync_replicas_are_not_removed_while_a_coordinator_runs_an_older_version() {
-    let mut stage = Stage::stable_in(format::COORDINATORS);
-    stage.replication(2).io = ThreadState::Connecting;
-    stage.pass(LOST_MS + 2_000, &[]);
-    assert_eq!(stage.set(0).leaving, None);
 }
 
 #[test]

@@ -6,7 +6,6 @@ use super::*;
 use crate::{
     failover::leaving::{LOST_MS, STEP_MS},
     intent,
-    log::format,
 };
 
 fn ask(stage: &mut Stage, acks: Option<u32>, cross_cell: Option<bool>) -> Result<(), String> {
@@ -35,7 +34,7 @@ fn ordered_acks(stage: &Stage) -> u32 {
 
 /// A stable set whose policy requires two acknowledgements for each write.
 fn raised() -> Stage {
-    let mut stage = Stage::stable_in(format::NEWEST);
+    let mut stage = Stage::stable(1);
     stage.pass(1_000, &[]);
     ask(&mut stage, Some(2), None).unwrap();
     stage.pass(200, &[]);
@@ -73,7 +72,7 @@ fn lowering_the_required_semi_sync_acks_lets_a_new_primary_accept_writes() {
 
 #[test]
 fn a_stricter_durability_policy_is_recorded_only_after_a_write_has_satisfied_it() {
-    let mut stage = Stage::stable_in(format::NEWEST);
+    let mut stage = Stage::stable(1);
     stage.pass(1_000, &[]);
     assert_eq!(stage.set(0).ackers.len(), 2);
     ask(&mut stage, Some(2), None).unwrap();
@@ -108,7 +107,7 @@ fn a_stricter_durability_policy_is_recorded_only_after_a_write_has_satisfied_it(
 
 #[test]
 fn a_stricter_durability_policy_waits_for_replicas_and_is_abandoned_if_no_write_satisfies_it() {
-    let mut stage = Stage::stable_in(format::NEWEST);
+    let mut stage = Stage::stable(1);
     stage.pass(1_000, &[]);
     ask(&mut stage, Some(2), None).unwrap();
     // One acker goes silent before the primary gets the new policy.
@@ -128,7 +127,7 @@ fn a_stricter_durability_policy_waits_for_replicas_and_is_abandoned_if_no_write_
 
 #[test]
 fn a_failover_during_a_policy_change_uses_the_weaker_policy_and_the_change_resumes() {
-    let mut stage = Stage::stable_in(format::NEWEST);
+    let mut stage = Stage::stable(1);
     stage.pass(1_000, &[]);
     ask(&mut stage, Some(2), None).unwrap();
     stage.pass(200, &[]);
@@ -145,22 +144,16 @@ fn a_failover_during_a_policy_change_uses_the_weaker_policy_and_the_change_resum
 
 #[test]
 fn a_durability_policy_that_cannot_be_met_is_refused() {
-    let mut stage = Stage::stable_in(format::NEWEST);
+    let mut stage = Stage::stable(1);
     let mut refusal = |acks, cells| ask(&mut stage, acks, cells).unwrap_err();
     assert!(refusal(Some(3), None).contains("add replicas first"));
     assert!(refusal(Some(0), None).contains("lose acknowledged writes"));
     assert!(refusal(None, Some(true)).contains("add replicas first"));
-    let mut old = Stage::stable_in(format::FIRST);
-    assert!(
-        ask(&mut old, Some(2), None)
-            .unwrap_err()
-            .contains("upgrade")
-    );
 }
 
 #[test]
 fn semi_sync_replicas_beyond_the_needed_number_become_asynchronous() {
-    let mut stage = Stage::stable_in(format::NEWEST);
+    let mut stage = Stage::stable(1);
     for index in [3, 4] {
         let fresh = fresh_report(index);
         let mut like = stage.reports[&2].clone();

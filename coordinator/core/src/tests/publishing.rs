@@ -122,32 +122,6 @@ fn a_new_leader_keeps_the_previous_routing_for_tablets_that_have_not_reported_ye
     assert_eq!((fit(0), fit(1)), (2, 1));
 }
 
-/// The first leader after all coordinators were down has no routing snapshot from its predecessor.
-#[test]
-fn per_user_accounts_are_disabled_only_when_an_old_agent_reports() {
-    let before = Stage::stable(1);
-    let mut stage = Stage {
-        core: Core::new(before.core.state().clone()),
-        effects: Vec::new(),
-        ..before
-    };
-    let told = |stage: &mut Stage| -> Vec<bool> {
-        let updates = published(stage).into_iter();
-        updates
-            .map(|it| it.snapshot.replica_sets[0].knows_users)
-            .collect()
-    };
-    stage.step(Event::LeadershipGained);
-    stage.pass(2 * health::ARRIVAL_MS, &[0, 1, 2]);
-    stage.report(0).knows_users = true;
-    stage.reports(0);
-    let all = told(&mut stage);
-    assert!(!all.is_empty() && !all.contains(&false), "{all:?}");
-    stage.report(1).knows_users = false;
-    stage.reports(1);
-    assert_eq!(told(&mut stage).last(), Some(&false));
-}
-
 #[test]
 fn a_leader_publishes_nothing_before_the_first_log_entry_of_its_term() {
     let mut stage = Stage::stable(1);

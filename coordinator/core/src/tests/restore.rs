@@ -83,7 +83,7 @@ impl Stage {
 /// A cluster and an old backup of its topology. In the backup, tablet 0 is primary of epoch 1; now the epoch is
 /// `promised` and tablet 2 is primary.
 fn moved_on(promised: u64) -> (Stage, State) {
-    let mut stage = Stage::stable_in(format::NEWEST);
+    let mut stage = Stage::stable(1);
     let copy = stage.core.state().clone();
     for (index, received) in [(0, "A:1-9"), (1, "A:1-9,C:1-4"), (2, "A:1-9,C:1-5")] {
         stage.position(index, received, received);

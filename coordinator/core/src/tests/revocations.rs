@@ -46,7 +46,7 @@ impl Stage {
 
 #[test]
 fn revoking_a_certificate_is_refused_if_it_locks_out_the_caller_or_a_coordinator_majority() {
-    let mut stage = Stage::stable_in(format::NEWEST);
+    let mut stage = Stage::stable(1);
     for (target, down, force, refusal) in [
         (CALLER, &[][..], true, "that you are using"),
         (1, &[], false, "--force"),
@@ -74,7 +74,7 @@ fn revoking_a_certificate_is_refused_if_it_locks_out_the_caller_or_a_coordinator
 
 #[test]
 fn routers_are_told_of_revoked_certificates_and_revocations_past_their_expiry_are_dropped() {
-    let mut stage = Stage::stable_in(format::NEWEST);
+    let mut stage = Stage::stable(1);
     let mut link = request(8, &[], false);
     link.revocation.link_ends_unix_ms = Some(stage.now.unix_ms + 10);
     stage.revoke_certificate(&link).unwrap();

@@ -264,7 +264,7 @@ fn a_replica_that_has_not_started_replicating_is_no_evidence_that_the_primary_is
 
 /// Tablet 0 is chosen as the first primary, and the others try to connect to it.
 fn just_formed() -> Stage {
-    let mut stage = Stage::empty(format::NEWEST);
+    let mut stage = Stage::empty();
     for index in 0..3 {
         stage.reports.insert(index, fresh_report(index));
     }

@@ -26,7 +26,7 @@ fn user(grants: &[(&str, &str)]) -> SqlUser {
 
 /// A state with the sharded keyspace `shop`, its workflows 1 (schema change) and 2 (sharding), and the unsharded `ids`.
 fn state() -> State {
-    let mut stage = Stage::stable_in(format::NEWEST);
+    let mut stage = Stage::stable(1);
     let [shop, ids] = ["shop", "ids"].map(|it| it.parse().unwrap());
     let created =
         intent::create_sharded_keyspace(stage.core.state(), &shop, 2, &[], "1", stage.now);

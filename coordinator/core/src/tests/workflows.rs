@@ -12,7 +12,7 @@ use vt_proto::{
 use super::{Stage, alias, gtids};
 use crate::{
     intent::{self, workflows},
-    log::{format, refusal::Refusal, vschema::BESIDES},
+    log::{refusal::Refusal, vschema::BESIDES},
     workflow::{Situation, history, view},
 };
 
@@ -50,7 +50,7 @@ fn altering() -> Kind {
 impl Stage {
     /// The keyspace `shop` with one shard on each of `sets` replica sets, whose agents can run workflows.
     fn with_shop(sets: u32) -> Self {
-        let mut stage = Stage::empty(format::NEWEST).with_stable(sets);
+        let mut stage = Stage::empty().with_stable(sets);
         let (state, names) = (
             stage.core.state(),
             Vec::from_iter((0..sets).map(super::set_name)),
@@ -366,18 +366,8 @@ fn a_schema_change_can_be_reverted_for_one_day() {
 }
 
 #[test]
-fn a_workflow_is_refused_if_an_agent_is_too_old_and_fails_if_disk_space_is_short() {
+fn a_workflow_fails_if_disk_space_is_short() {
     let mut stage = Stage::with_shop(1);
-    stage.report(2).workflows = None;
-    stage.reports(2);
-    assert!(
-        stage
-            .start_workflow(sharding())
-            .unwrap_err()
-            .to_string()
-            .contains("too old")
-    );
-    stage.report(2).workflows = Some(Box::default());
     stage.report(2).disk_free_bytes = Some(1 << 30);
     stage.reports(2);
     stage.start_workflow(sharding()).unwrap();

@@ -96,16 +96,6 @@ pub fn judge(state: &State, health: &Health, new: &Workflow, both: [Checked; 2])
     checked.problems.extend_from_slice(&target.problems);
     of(&new.kind).judge(state, health, &new.keyspace, &mut checked, &target);
     if let (Some(moved), Method::Copy) = (new.as_move(), checked.move_method()) {
-        // The release that added keyspace accounts also copies views and stored programs. Any tablet may become primary.
-        let mut reports = state
-            .tablets_of(&moved.to)
-            .map(|it| health.get(&it.value.alias));
-        let copies_programs =
-            reports.all(|it| it.is_some_and(|it| it.report.has_keyspace_accounts));
-        let problems = std::mem::take(&mut checked.copy_problems);
-        checked
-            .problems
-            .extend(problems.into_iter().filter(|_| !copies_programs));
         checked.problems.append(&mut checked.row_copy_problems);
         let problem = lacks_room(state, health, &moved.to, checked.bytes);
         checked.problems.extend(problem);

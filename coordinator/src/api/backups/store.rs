@@ -14,7 +14,7 @@ use vt_store::{Key, Store, check_url};
 
 use super::{Backups, Written, of_store, valid};
 use crate::{
-    api::{error, write::within_format},
+    api::error,
     stores::{apart, config},
 };
 
@@ -42,10 +42,10 @@ impl Backups {
             key_id: None,
         };
         let asked = record.clone();
-        // The request is checked against the records and the log format before the store is touched.
+        // The request is checked against the records before the store is touched.
         let known = self.node.read(true, move |core, status| {
             let leader = core.leader_view(status.now);
-            within_format(core, status, leader.add_store(&asked)?.into_command(""))?;
+            leader.add_store(&asked)?;
             let old = leader.store(Some(&asked.name)).ok().cloned();
             Ok::<_, Refusal>((leader.state.cluster_id.clone(), old))
         });

@@ -121,7 +121,7 @@ impl SqlUserRequests {
             other => error::of_refusal(&other),
         })?;
         let done = |()| AgentAnswers {
-            is_done: true,
+            is_done: vt_proto::FOR_PREVIOUS_RELEASE,
             ..AgentAnswers::default()
         };
         match what {
@@ -170,7 +170,7 @@ impl SqlUserRequests {
         }
     }
 
-    /// Asks the router for the names in its users file. Routers of earlier releases support this too.
+    /// Asks the router for the names in its users file.
     async fn ask_for_file_users(&self) -> Result<Vec<String>, Status> {
         let what = What::Inspect(Inspect::default());
         let answer = self
@@ -181,7 +181,7 @@ impl SqlUserRequests {
         match answer.and_then(|it| it.inspection) {
             Some(inspection) => Ok(inspection.file_users),
             None => Err(Status::unavailable(
-                "this router did not tell the coordinator who is in its users file: try again, or upgrade its agent",
+                "this router did not tell the coordinator who is in its users file: try again",
             )),
         }
     }
@@ -192,7 +192,7 @@ impl SqlUserRequests {
             intent::alter_vschema(state, &name(&change.keyspace)?, asked, "", now)
         };
         let written = write_ahead(&self.service.node, String::new(), 0, build).await?;
-        // Waits only briefly for routers to get the change: one of an earlier release times out after about a second.
+        // Waits only briefly for routers to get the change, because the change is stored in any case.
         let _ = timeout(
             ANSWER_TIME_MAX / 2,
             await_routers(&self.service.routers, written.revision),

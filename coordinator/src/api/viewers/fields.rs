@@ -47,7 +47,7 @@ pub(super) const SHOWN: &[(&str, &str)] = &[
     ("Leaving", "acker"),
     ("ListCoordinatorsResponse", "cluster_id waits_for"),
     ("ListPreparedResponse", "tablet"),
-    ("ListQueryRulesResponse", "too_old silent"),
+    ("ListQueryRulesResponse", "silent"),
     ("ListShardsResponse", "replica_sets"),
     ("LockQueue", "object"),
     ("LostTransactions", "gtids cut_at directory"),

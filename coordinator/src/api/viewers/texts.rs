@@ -28,10 +28,8 @@ pub fn finding(finding: &Finding) -> Finding {
         | CoordinatorMissing | DiskFailing | DiskFull | DiskSoonFull | Dns | Drained
         | FilesShort | Held | HostSetting | MemoryShort | MysqldSetting | NotBackedUp
         | OneLossStopsWrites | ProgramReplaced | RowsDiffer | ServerFull | ShardsDiffer
-        | SharedAccount | Stranded | SwitchUnverified | TableCacheShort | TablesNotCopied
-        | TabletSilent | TransactionsLost | VersionMixed | WorkflowStopped => {
-            (sentence.clone(), next_step)
-        }
+        | Stranded | SwitchUnverified | TableCacheShort | TablesNotCopied | TabletSilent
+        | TransactionsLost | VersionMixed | WorkflowStopped => (sentence.clone(), next_step),
         AccountRefused | BackupTrouble | Blocked | IdsDoubled | KeyUnenforced | MysqldDown
         | NoPrimary | ProgramUnsafe | QueryRule | ReplicationStopped | RestoreGap | RowsHidden
         | WritesWait => (up_to(sentence, ": "), next_step),

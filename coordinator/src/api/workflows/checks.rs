@@ -8,28 +8,19 @@ use vt_proto::{
 };
 use vt_sql::ddl::AlterSettings;
 
-/// What agents up to release 0.4.0 say about a statement that carries [`AlterSettings`].
-pub const SETTINGS_UNKNOWN: &str = "the statement alters no table";
-pub const TOO_OLD: &str = "is too old for online schema changes";
-
 /// A request to one replica set's primary to check a planned workflow.
 pub struct Question {
     pub set: ReplicaSetName,
     pub primary: TabletAlias,
-    /// The workflow to check. None if the primary's agent is too old.
-    pub order: Option<wire::WorkflowOrder>,
+    pub order: wire::WorkflowOrder,
 }
 
 pub fn questions(core: &Core, workflow: &Workflow) -> Result<Vec<Question>, Refusal> {
     let state = core.state();
     let question = |set: ReplicaSetName| {
         let primary = intent::holder(state, &set)?;
-        let is_old = core
-            .health()
-            .get(&primary)
-            .is_some_and(|it| it.report.workflows.is_none());
         Ok(Question {
-            order: (!is_old).then(|| workflow::order(state, workflow, &set)),
+            order: workflow::order(state, workflow, &set),
             set,
             primary,
         })

@@ -78,10 +78,10 @@ fn answer(view: &View<'_>, impacts: &[Impact<'_>]) -> (String, String) {
     let (problem, activity) = (headline(view.found.findings.first()), view.activity);
     let mut tablets = view.state().tablets.values().map(|it| &it.value);
     let hears_all = activity.silent.is_empty()
-        && activity.routers_with_keyspaces == activity.routers.max(1)
+        && activity.routers > 0
         && tablets.all(|it| it.router.is_none() || view.sight.report(&it.alias).is_some());
     let unaffected = if !hears_all {
-        "Some routers are down, or too old to report. At the others, no statement fails or waits."
+        "Some routers do not answer. At the others, no statement fails or waits."
     } else if !activity.unknown_lock_waits.is_empty() {
         "No statement fails, but some are slow, and may wait for a lock."
     } else {

@@ -282,7 +282,7 @@ fn open(folder: &Recorder, passed: Option<Link>) -> Result<(Log, Held), LogError
 
 fn new_log(folder: &Recorder) -> Log {
     let record = LogRecord::default();
-    Log::create(Box::new(folder.clone()), DIRECTORY, SMALL, &record, &[]).unwrap()
+    Log::create(Box::new(folder.clone()), DIRECTORY, SMALL, &record).unwrap()
 }
 
 #[test]

@@ -8,7 +8,6 @@ use super::SledError;
 /// Bytes of one piece. A node of sled has about 20 values at most, and must stay below 128 KiB: sled writes a larger one
 /// to a file of its own, and refers to that file before it is on disk. Pieces of any size can be read.
 const PIECE_BYTES: usize = 4 << 10;
-const NUMBER_BYTES: usize = 4;
 const CHECKSUM_BYTES: usize = 4;
 const LENGTH_BYTES: usize = 8;
 
@@ -72,21 +71,11 @@ pub(super) fn read(tree: &sled::Tree, key: &[u8]) -> SledResult<Option<Vec<u8>>>
         pieces: tree.range(range(key)),
         key_bytes: key.len(),
     };
-    reader.next().transpose()
-}
-
-/// All values whose keys begin with `prefix` and have the length of `from`, from that key on, in order.
-pub(super) fn read_all(tree: &sled::Tree, prefix: &[u8], from: &[u8]) -> PieceReader {
-    let mut end = prefix.to_vec();
-    end.resize(from.len() + NUMBER_BYTES, 0xff);
-    PieceReader {
-        pieces: tree.range(from.to_vec()..=end),
-        key_bytes: from.len(),
-    }
+    reader.value()
 }
 
 /// Reassembles values from their pieces.
-pub(super) struct PieceReader {
+struct PieceReader {
     pieces: sled::Iter,
     key_bytes: usize,
 }
@@ -130,14 +119,6 @@ impl PieceReader {
             return Err(damaged("the length is wrong"));
         }
         Ok(Some(whole))
-    }
-}
-
-impl Iterator for PieceReader {
-    type Item = SledResult<Vec<u8>>;
-
-    fn next(&mut self) -> Option<Self::Item> {
-        self.value().transpose()
     }
 }
 

@@ -129,8 +129,7 @@ pub async fn run(command: Command, global: &Global) -> anyhow::Result<()> {
     output::print(global.output, &answer, text)
 }
 
-/// The reason against stopping this host's coordinator. vtctl decides this itself from the member list, because during
-/// an upgrade the coordinators may be too old to support `--what`.
+/// The reason against stopping this host's coordinator.
 fn objection_for_coordinator(group: &Group, host: &str) -> Result<Option<String>, Failure> {
     let is_own = |it: &Member| it.address.rsplit_once(':').is_some_and(|it| it.0 == host);
     if !group.members.iter().any(is_own) {

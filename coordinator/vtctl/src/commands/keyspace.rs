@@ -237,7 +237,7 @@ async fn create(
     request: CreateKeyspaceRequest,
     no_wait: bool,
 ) -> anyhow::Result<(Written, String)> {
-    let (name, shards) = (request.name.clone(), request.shards.max(1));
+    let name = request.name.clone();
     let answer = client.call(request, AdminClient::create_keyspace).await?;
     for warning in &answer.warnings {
         output::note(&format!("warning: {warning}"));
@@ -247,15 +247,6 @@ async fn create(
         let message = format!("keyspace {name} was deleted right after it was created");
         Failure::new(Kind::Refused, message).next("`vtctl events` shows who deleted it")
     })?;
-    if made.shards.len() != shards as usize {
-        let message = format!(
-            "the coordinators created {name} with {} shards, not the requested number",
-            made.shards.len()
-        );
-        return Err(Failure::new(Kind::Failed, message)
-            .next("upgrade all coordinators: older versions do not support sharded keyspaces")
-            .into());
-    }
     let homes = homes(&made);
     if !no_wait {
         let limit = global.timeout_or(CREATE_TIMEOUT);

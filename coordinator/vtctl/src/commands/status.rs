@@ -65,7 +65,7 @@ pub async fn fetch(client: &mut Client, about: Option<String>) -> Result<Status,
     ask(client, about, false).await
 }
 
-/// Fetches the findings that other commands add to their output. `None` if the call fails, as on older coordinators.
+/// Fetches the findings that other commands add to their output. `None` if the call fails.
 pub async fn beside(client: &mut Client, about: Option<String>) -> Option<Vec<Finding>> {
     Some(fetch(client, about).await.ok()?.findings)
 }

@@ -259,13 +259,7 @@ pub async fn create_streamer(
 
 /// Refuses a name that is in a router's users file: the new user would override that one and lock the operator out.
 async fn refuse_file_user(client: &mut Client, name: &str) -> Result<(), Failure> {
-    let router = match super::top::activity(client).await {
-        Ok(mut activity) => activity.file_users.remove(name),
-        Err(failure) if failure.kind == Kind::Unreachable => return Err(failure),
-        // Skip the check: coordinators of the previous release cannot query the routers.
-        Err(_) => None,
-    };
-    let Some(router) = router else {
+    let Some(router) = super::top::activity(client).await?.file_users.remove(name) else {
         return Ok(());
     };
     let message = format!(

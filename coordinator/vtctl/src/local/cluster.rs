@@ -54,7 +54,7 @@ pub struct Settings {
     pub base_port: u16,
     /// The name of the first replica set.
     pub replica_set: String,
-    #[serde(default = "one", skip_serializing_if = "is_one")]
+    #[serde(default = "one")]
     pub replica_sets: u16,
     /// One cell, or several with commas between them.
     pub cell: String,
@@ -94,11 +94,6 @@ impl LocalCoordinator {
 
 fn one() -> u16 {
     1
-}
-
-/// A count of 1 is omitted from the settings file, because older versions support only one replica set.
-fn is_one(count: &u16) -> bool {
-    *count == 1
 }
 
 impl Settings {

@@ -14,8 +14,7 @@ use vt_proto::{
 };
 
 use super::{
-    Coordinator, FORMAT, FORMAT_WITH_BACKUPS, FORMAT_WITH_REVOCATIONS, FORMAT_WITH_WORKFLOWS,
-    Keyspace, ReplicaSet, SchemaChange, Tablet, Topology,
+    Coordinator, EARLIER_FORMATS, FORMAT, Keyspace, ReplicaSet, SchemaChange, Tablet, Topology,
 };
 
 /// One validation error.
@@ -32,14 +31,7 @@ pub fn check(topology: &Topology) -> Vec<Mistake> {
         topology,
         mistakes: Vec::new(),
     };
-    if ![
-        FORMAT,
-        FORMAT_WITH_BACKUPS,
-        FORMAT_WITH_WORKFLOWS,
-        FORMAT_WITH_REVOCATIONS,
-    ]
-    .contains(&topology.format.as_str())
-    {
+    if topology.format != FORMAT && !EARLIER_FORMATS.contains(&topology.format.as_str()) {
         let what = format!("unknown format '{}': use {FORMAT}", topology.format);
         checker.add("format", what);
     }

@@ -38,7 +38,7 @@ pub struct Query {
     pub rows_shipped: u64,
     /// A hint on how to avoid querying all shards.
     pub advice: Option<String>,
-    /// The id by which rules name the statement. Routers of earlier releases have none.
+    /// The id by which rules name the statement.
     pub id: Option<String>,
     /// For how long connections were held for it and for the transactions that began with it, also by those that run.
     pub held_us: u64,
@@ -77,13 +77,12 @@ impl TryFrom<Row> for Query {
             p95_us: number("P95_us")?,
             p99_us: number("P99_us")?,
             longest_us: number("Longest_us")?,
-            // Routers of earlier releases lack these columns.
-            shards: number("Shards").unwrap_or(count),
-            rows_shipped: number("Rows_shipped").unwrap_or(0),
+            shards: number("Shards")?,
+            rows_shipped: number("Rows_shipped")?,
             advice: text("Advice").ok().filter(|it| !it.is_empty()),
             id: text("Id").ok().filter(|it| !it.is_empty()),
-            held_us: number("Held_us").unwrap_or(0),
-            connections: number("Connections").unwrap_or(0),
+            held_us: number("Held_us")?,
+            connections: number("Connections")?,
             first_seen_unix_ms: number("First_seen_unix_ms").ok(),
         })
     }

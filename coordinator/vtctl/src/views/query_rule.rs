@@ -14,8 +14,6 @@ pub struct Rules {
     rules: Vec<Rule>,
     /// The number of routers that apply the rules.
     routers: u32,
-    /// The routers that are too old to apply them.
-    too_old: Vec<String>,
     /// The agents that did not answer.
     missing: Vec<String>,
 }
@@ -58,7 +56,6 @@ impl TryFrom<ListQueryRulesResponse> for Rules {
                 .map(rule)
                 .collect::<Result<_, _>>()?,
             routers: listed.routers,
-            too_old: listed.too_old,
             missing: listed.silent,
         })
     }

@@ -39,7 +39,7 @@ impl ReplicaCheck {
         let mut problems = check.unchecked;
         problems.extend(super::unless_empty(check.error));
         if !has_answered {
-            problems.push("its agent does not answer, or is too old for a check".to_owned());
+            problems.push("its agent does not answer".to_owned());
         } else if !check.is_running && check.ended_unix_ms == 0 {
             problems.push("its data has not been checked yet".to_owned());
         }

@@ -110,7 +110,6 @@ fn full_report() -> Report {
         lost_left_out: 17,
         stop_asked: true,
         mysql_version: Some(80_403),
-        knows_users: true,
         not_copied: vec!["a.b (CSV)".to_owned()],
         starved: true,
         load: wire::ServerLoad::Busy,
@@ -133,7 +132,6 @@ fn report_with_lock_queue() -> Report {
     };
     Report {
         lock_queue: Some(Box::new(queue)),
-        has_keyspace_accounts: true,
         ..bare_report()
     }
 }

@@ -12,8 +12,7 @@ use crate::plan::{
 pub const STATE: &str = "state";
 pub const PROGRESS: &str = "progress";
 const VERDICT: &str = "verdict";
-/// Precedes the position of a workflow with foreign keys or triggers. An engine of release 0.3.0 would lose those in a
-/// switch, but it cannot read this, and stops.
+/// Precedes the position of a workflow with foreign keys or triggers.
 const WITH_TIES: &str = "format 2: ";
 
 #[derive(Clone, Debug, Default)]

@@ -148,8 +148,7 @@ impl Member {
             from: self.config.id,
             to,
             directory_id: self.config.directory_id.clone(),
-            formats: format::UNASKED,
-            formats_on_request: format::NEWEST,
+            formats: format::NEWEST,
             body: Some(body),
         };
         self.outputs.push(Output::Send(Box::new(message)));

@@ -1,4 +1,4 @@
-//! Records which data format versions each member supports, so that the group's format rises once all are upgraded.
+//! Records which format each member supports, so that the group's format rises once all are upgraded.
 
 use vt_proto::topology::Coordinator;
 
@@ -8,47 +8,31 @@ use crate::log::{
     format,
     state::Versioned,
 };
-use crate::{event::Now, health::SILENCE_MS};
 
 impl Member {
-    /// Proposes an update of one member's record if the formats that it supports have changed.
+    /// Proposes an update of the records of members whose newest format has changed.
     pub(super) fn formats_turn(&mut self) {
-        let most = self.core.state().format.max(format::UNASKED);
-        let mut records = self.core.state().coordinators.values();
-        let news = records.find_map(|record| {
-            let formats = self.formats_of(record.value.id)?.min(most);
-            (formats != record.value.formats).then(|| (record.clone(), formats))
-        });
-        if let Some((record, formats)) = news {
-            let command = learn(record, formats);
-            // A rejected proposal is made again at the next tick.
-            drop(self.propose(&command));
-        }
+        let records = self.core.state().coordinators.values();
+        let changes = Vec::from_iter(records.filter_map(|it| self.news_of(it)));
+        let Some(first) = changes.first() else {
+            return;
+        };
+        // Attempts on the same revisions have the same id, so the change is applied only once.
+        let revisions: u64 = changes.iter().map(|it| it.expected.0).sum();
+        let request_id = format!("formats-{}-{revisions}", first.key);
+        // A rejected proposal is made again at the next tick.
+        drop(self.propose(&Command::new(request_id, changes, Vec::new())));
     }
 
-    /// Forgets the data formats of members that are down: one may restart as an older release that cannot read them.
-    pub(super) fn forget_formats_of_silent_members(&mut self, now: Now) {
-        let is_recent = |at: &u64| now.monotonic_ms.saturating_sub(*at) <= SILENCE_MS;
-        self.heard_formats
-            .retain(|id, _| self.last_heard_ms.get(id).is_some_and(is_recent));
+    fn news_of(&self, record: &Versioned<Coordinator>) -> Option<Change> {
+        let old = &record.value;
+        let heard = self.heard_formats.get(&old.id).copied();
+        let own = (old.id == self.config.id).then_some(format::NEWEST);
+        let formats = own.or(heard).unwrap_or(old.formats).max(format::PREVIOUS);
+        let new = Coordinator {
+            formats,
+            ..old.clone()
+        };
+        (new != *old).then(|| Change::put(record.revision, RecordValue::Coordinator(new)))
     }
-
-    pub(super) fn formats_of(&self, id: u64) -> Option<u32> {
-        if id == self.config.id {
-            return Some(format::NEWEST);
-        }
-        self.heard_formats.get(&id).copied()
-    }
-}
-
-fn learn(record: Versioned<Coordinator>, formats: u32) -> Command {
-    let id = record.value.id;
-    let value = Coordinator {
-        formats,
-        ..record.value
-    };
-    // The id is the same for every attempt on this revision of the record, so the change is applied only once.
-    let request_id = format!("formats-{id}-{}-{formats}", record.revision);
-    let change = Change::put(record.revision, RecordValue::Coordinator(value));
-    Command::new(request_id, vec![change], Vec::new())
 }

@@ -17,10 +17,7 @@ use super::{
 };
 use crate::{
     event::Now,
-    log::{
-        command::{Change, Command, RecordKey},
-        format,
-    },
+    log::command::{Change, Command, RecordKey},
 };
 
 /// Ticks without any message after which a member asks the others whether it was removed: several election timeouts.
@@ -76,10 +73,7 @@ impl Member {
             }
             None => {}
         }
-        if message.formats >= format::FIRST {
-            self.heard_formats
-                .insert(from, message.formats.max(message.formats_on_request));
-        }
+        self.heard_formats.insert(from, message.formats);
         self.note_address(from, message.address);
         match message.body.ok_or(MessageRefused::Empty)? {
             Body::Raft(raft) if self.is_deaf(raft.term) => drop(raft),
@@ -301,7 +295,6 @@ impl Member {
             MemberStatus {
                 id,
                 address: address.to_owned(),
-                formats: self.formats_of(id),
                 part: match () {
                     () if standing == Standing::Leaving => Part::Leaving,
                     () if self.membership.votes(id) => Part::Voter,

@@ -24,8 +24,6 @@ pub struct MemberStatus {
     /// The member's gRPC address, as host:port.
     pub address: String,
     pub part: Part,
-    /// The newest version of the stored data format that the member has said it supports.
-    pub formats: Option<u32>,
     /// The last log index that the member is known to have. Zero if unknown.
     pub matched: u64,
     /// How long ago the member was last heard from. None if it never was.

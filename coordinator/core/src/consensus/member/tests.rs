@@ -41,8 +41,6 @@ struct World {
     refused: Vec<MessageRefused>,
     limits: Limits,
     bytes_sent: usize,
-    /// The members that claim to support only the first version of the stored data format.
-    old: BTreeSet<u64>,
 }
 
 const CLUSTER: &str = "test-1";
@@ -53,7 +51,7 @@ fn record(id: u64, directory_id: &str) -> Coordinator {
         address: format!("c{id}:15100"),
         directory_id: directory_id.to_owned(),
         standing: Standing::Voter,
-        formats: format::UNASKED,
+        formats: format::NEWEST,
     }
 }
 
@@ -85,10 +83,9 @@ impl World {
             refused: Vec::new(),
             limits: Limits::default(),
             bytes_sent: 0,
-            old: BTreeSet::new(),
         };
         for id in 1..=size {
-            world.add(id, initial(size, format::UNASKED));
+            world.add(id, initial(size, format::NEWEST));
         }
         world
     }
@@ -167,11 +164,7 @@ impl World {
         };
         for output in member.advance(now).unwrap() {
             match output {
-                Output::Send(mut message) => {
-                    if self.old.contains(&id) {
-                        message.formats = format::FIRST;
-                        message.formats_on_request = 0;
-                    }
+                Output::Send(message) => {
                     self.bytes_sent += prost::Message::encoded_len(&*message);
                     self.network.push(*message);
                 }
@@ -396,7 +389,7 @@ fn a_stored_state_with_another_cluster_id_than_the_data_directory_is_refused() {
         limits: Limits::default(),
     };
     let logger = slog::Logger::root(slog::Discard, slog::o!());
-    let error = Member::new(config, initial(1, format::UNASKED), &logger).err();
+    let error = Member::new(config, initial(1, format::NEWEST), &logger).err();
     assert!(matches!(error, Some(MemberError::Halfway { .. })));
 }
 
@@ -423,8 +416,7 @@ fn a_member_learns_the_address_of_an_unknown_sender_or_of_a_moved_leader() {
             from,
             to: follower,
             directory_id: format!("d{from}"),
-            formats: format::UNASKED,
-            formats_on_request: format::NEWEST,
+            formats: format::NEWEST,
             address: address.to_owned(),
             body: body.clone(),
         };
@@ -447,8 +439,7 @@ fn messages_with_a_known_member_id_but_another_directory_id_are_refused() {
         from: wiped,
         to: leader,
         directory_id: "new".to_owned(),
-        formats: format::UNASKED,
-        formats_on_request: format::NEWEST,
+        formats: format::NEWEST,
         address: String::new(),
         body: None,
     };
@@ -525,40 +516,19 @@ fn a_rejected_raft_proposal_returns_its_error_to_the_caller() {
 }
 
 #[test]
-fn the_raft_log_format_version_is_raised_when_the_last_member_is_upgraded() {
+fn a_leader_adopts_the_format_of_the_previous_release_even_while_a_member_is_down() {
     let mut world = World::new(0);
-    world.old.extend(1..=3);
+    world.cut.insert(3);
     for id in 1..=3 {
-        world.add(id, initial(3, format::FIRST));
+        world.add(id, initial(3, format::FOUNDING));
     }
-    let leader = world.leader();
-    let slow = (1..=3).find(|id| *id != leader).unwrap();
-    world.old.retain(|id| *id == slow);
-    world.rounds(20);
-    let format_of = |world: &World, id| {
+    world.rounds(100);
+    for (id, format) in [
+        (1, format::PREVIOUS),
+        (2, format::PREVIOUS),
+        (3, format::FIRST),
+    ] {
         let member = world.hosts[&id].member.as_ref().unwrap();
-        member.core().state().format
-    };
-    assert_eq!(format_of(&world, slow), format::FIRST, "one is old");
-    world.old.clear();
-    world.rounds(20);
-    for id in 1..=3 {
-        assert_eq!(format_of(&world, id), format::UNASKED, "member {id}");
-    }
-}
-
-#[test]
-fn the_log_format_versions_that_a_member_supports_are_unknown_while_it_is_down() {
-    let mut world = World::new(3);
-    let leader = world.leader();
-    let other = leader % 3 + 1;
-    for is_down in [false, true, false] {
-        world.cut = BTreeSet::from_iter(is_down.then_some(other));
-        world.rounds((2 * crate::health::SILENCE_MS / crate::TICK_MS) as usize);
-        let member = world.hosts[&leader].member.as_ref().unwrap();
-        assert_eq!(
-            member.formats_of(other),
-            (!is_down).then_some(format::NEWEST)
-        );
+        assert_eq!(member.core().state().format, format, "member {id}");
     }
 }

@@ -339,63 +339,6 @@ fn a_newer_format_is_refused_with_an_error_that_names_its_version() {
     );
 }
 
-/// A member that knows only the first format would misread these records.
-#[test]
-fn records_that_log_format_one_cannot_express_are_encoded_in_a_newer_format() {
-    let plain = ReplicaSet {
-        name: "main".parse().unwrap(),
-        epoch: Epoch(1),
-        phase: Phase::Stable,
-        primary: Some("z-1".parse().unwrap()),
-        durability: Durability::SemiSync {
-            acks: 1,
-            cross_cell: false,
-        },
-        ackers: Default::default(),
-        start_gtid: GtidSet::new(),
-        restart_after: None,
-        leaving: None,
-        locked_out: Default::default(),
-        given_up: 0,
-        writer: None,
-        stranded: Default::default(),
-        forced_epoch: Default::default(),
-        lossy_epoch: Default::default(),
-        raising: None,
-        history: Vec::new(),
-    };
-    let format = |change: fn(&mut ReplicaSet)| {
-        let mut set = plain.clone();
-        change(&mut set);
-        let value = RecordValue::ReplicaSet(set);
-        let bytes = encode_command(&Command::new(
-            "id".to_owned(),
-            vec![Change::put(Revision(1), value)],
-            Vec::new(),
-        ));
-        wire::Command::decode(&bytes[..]).unwrap().version
-    };
-    assert_eq!(format(|_| {}), format::FIRST);
-    let changes: [fn(&mut ReplicaSet); 5] = [
-        |set| {
-            set.leaving = Some(Leaving {
-                acker: "z-2".parse().unwrap(),
-                silent: true,
-            });
-        },
-        |set| set.locked_out = ["z-2".parse().unwrap()].into(),
-        |set| set.given_up = 1,
-        |set| set.writer = Some("uuid".to_owned()),
-        |set| {
-            set.raising = Some(Raising {
-                acks: 2,
-                ordered: false,
-            });
-        },
-    ];
-    assert_eq!(changes.map(format), [3; 5]);
-}
-
 #[test]
 fn different_states_have_different_hashes() {
     let state = State::new("test".to_owned());

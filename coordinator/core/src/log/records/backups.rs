@@ -8,13 +8,11 @@ use vt_proto::{
 };
 
 use super::{Concerns, Record};
-use crate::log::format;
 
 impl Record for Store {
     type Key = StoreName;
     type Wire = wire::Store;
     const NOUN: &'static str = "store";
-    const FORMAT: u32 = format::BACKUPS;
     const WRITTEN_BY: Option<&'static str> = Some("`vtctl store`");
 
     fn concerns(&self) -> Concerns<'_> {
@@ -26,7 +24,6 @@ impl Record for BackupPolicy {
     type Key = ReplicaSetName;
     type Wire = wire::BackupPolicy;
     const NOUN: &'static str = "backup policy";
-    const FORMAT: u32 = format::BACKUPS;
     const WRITTEN_BY: Option<&'static str> = Some("`vtctl backup schedule`");
 
     fn concerns(&self) -> Concerns<'_> {
@@ -41,7 +38,6 @@ macro_rules! of_a_set {
             type Key = (ReplicaSetName, String);
             type Wire = wire::$kind;
             const NOUN: &'static str = $noun;
-            const FORMAT: u32 = format::BACKUPS;
             const WRITTEN_BY: Option<&'static str> = Some($command);
 
             fn concerns(&self) -> Concerns<'_> {

@@ -7,13 +7,11 @@ use vt_proto::{
 };
 
 use super::{Concerns, Record, RecordKey};
-use crate::log::format;
 
 impl Record for Cell {
     type Key = CellName;
     type Wire = wire::Cell;
     const NOUN: &'static str = "cell";
-    const FORMAT: u32 = format::FIRST;
     const IS_HELD: bool = true;
 
     fn concerns(&self) -> Concerns<'_> {
@@ -25,7 +23,6 @@ impl Record for CellPolicy {
     type Key = CellName;
     type Wire = wire::CellPolicy;
     const NOUN: &'static str = "cell policy";
-    const FORMAT: u32 = format::CELLS;
     const WRITTEN_BY: Option<&'static str> = Some("`vtctl cell`");
 
     /// No desired state depends on it, and each replica set is looked at every few seconds anyway.
@@ -42,7 +39,6 @@ impl Record for PreferredCell {
     type Key = ReplicaSetName;
     type Wire = wire::PreferredCell;
     const NOUN: &'static str = "preferred cell";
-    const FORMAT: u32 = format::CELLS;
     const WRITTEN_BY: Option<&'static str> = Some("`vtctl replica-set set`");
 
     fn concerns(&self) -> Concerns<'_> {

@@ -9,7 +9,6 @@ use vt_proto::{
 };
 
 use super::{Concerns, Record};
-use crate::log::format;
 
 /// The most members of a group, including leaving ones. More would slow each write without adding safety.
 pub const COORDINATORS_MAX: usize = 7;
@@ -43,7 +42,6 @@ impl Record for Coordinator {
     type Key = u64;
     type Wire = wire::Coordinator;
     const NOUN: &'static str = "coordinator";
-    const FORMAT: u32 = format::COORDINATORS;
     const WRITTEN_BY: Option<&'static str> =
         Some("`vtctl coordinator add` and `vtctl coordinator remove`");
 

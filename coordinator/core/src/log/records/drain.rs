@@ -3,13 +3,11 @@
 use vt_proto::{ids::TabletAlias, topology::Drain, wire};
 
 use super::{Concerns, Record, RecordKey};
-use crate::log::format;
 
 impl Record for Drain {
     type Key = TabletAlias;
     type Wire = wire::Drain;
     const NOUN: &'static str = "drain";
-    const FORMAT: u32 = format::DRAINS;
     const WRITTEN_BY: Option<&'static str> = Some("`vtctl host drain` and `vtctl host undrain`");
 
     fn concerns(&self) -> Concerns<'_> {

@@ -8,13 +8,11 @@ use vt_proto::{
 };
 
 use super::{Concerns, Record, RecordKey};
-use crate::log::format;
 
 impl Record for Follow {
     type Key = ReplicaSetName;
     type Wire = wire::Follow;
     const NOUN: &'static str = "followed server";
-    const FORMAT: u32 = format::FOLLOWS;
     const WRITTEN_BY: Option<&'static str> = Some("`vtctl replica-set create --follow`");
 
     fn concerns(&self) -> Concerns<'_> {

@@ -3,13 +3,11 @@
 use vt_proto::{ids::ReplicaSetName, topology::Hold, wire};
 
 use super::{Concerns, Record};
-use crate::log::format;
 
 impl Record for Hold {
     type Key = ReplicaSetName;
     type Wire = wire::Hold;
     const NOUN: &'static str = "hold";
-    const FORMAT: u32 = format::HOLDS;
     const WRITTEN_BY: Option<&'static str> = Some("`vtctl hold`");
 
     fn concerns(&self) -> Concerns<'_> {

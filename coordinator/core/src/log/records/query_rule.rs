@@ -3,13 +3,11 @@
 use vt_proto::{query_rule::QueryRule, wire};
 
 use super::{Concerns, Record};
-use crate::log::format;
 
 impl Record for QueryRule {
     type Key = u64;
     type Wire = wire::QueryRule;
     const NOUN: &'static str = "query rule";
-    const FORMAT: u32 = format::QUERY_RULES;
     const WRITTEN_BY: Option<&'static str> = Some("`vtctl queries`");
 
     fn concerns(&self) -> Concerns<'_> {

@@ -8,13 +8,11 @@ use vt_proto::{
 };
 
 use super::{Concerns, Record, RecordKey};
-use crate::log::format;
 
 impl Record for ReplicaSet {
     type Key = ReplicaSetName;
     type Wire = wire::ReplicaSet;
     const NOUN: &'static str = "replica set";
-    const FORMAT: u32 = format::FIRST;
     const WRITTEN_BY: Option<&'static str> =
         Some("`vtctl replica-set switchover`, and reports of agents");
     const IS_HELD: bool = true;

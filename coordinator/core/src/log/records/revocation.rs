@@ -6,13 +6,11 @@ use vt_proto::{
 };
 
 use super::{Concerns, Record};
-use crate::log::format;
 
 impl Record for Revocation {
     type Key = RevokedId;
     type Wire = wire::Revocation;
     const NOUN: &'static str = "revocation";
-    const FORMAT: u32 = format::REVOCATIONS;
     const WRITTEN_BY: Option<&'static str> = Some("`vtctl certificate`");
 
     fn concerns(&self) -> Concerns<'_> {

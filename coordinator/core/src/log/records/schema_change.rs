@@ -4,13 +4,11 @@
 use vt_proto::{topology::SchemaChange, wire};
 
 use super::{Concerns, Record, RecordKey};
-use crate::log::format;
 
 impl Record for SchemaChange {
     type Key = u64;
     type Wire = wire::SchemaChange;
     const NOUN: &'static str = "schema change";
-    const FORMAT: u32 = format::FIRST;
     const WRITTEN_BY: Option<&'static str> = Some("`vtctl schema apply`");
 
     fn concerns(&self) -> Concerns<'_> {

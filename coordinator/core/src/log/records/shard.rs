@@ -4,13 +4,11 @@
 use vt_proto::{ids::KeyspaceName, keyrange::KeyRange, topology::Shard, wire};
 
 use super::{Concerns, Record, RecordKey};
-use crate::log::format;
 
 impl Record for Shard {
     type Key = (KeyspaceName, KeyRange);
     type Wire = wire::Shard;
     const NOUN: &'static str = "shard";
-    const FORMAT: u32 = format::FIRST;
 
     fn concerns(&self) -> Concerns<'_> {
         Concerns::Set(&self.replica_set)

@@ -9,7 +9,6 @@ impl Record for Tablet {
     type Key = TabletAlias;
     type Wire = wire::Tablet;
     const NOUN: &'static str = "tablet";
-    const FORMAT: u32 = format::FIRST;
     const WRITTEN_BY: Option<&'static str> = Some("the configuration of its agent");
 
     fn concerns(&self) -> Concerns<'_> {

@@ -8,13 +8,11 @@ use vt_proto::{
 };
 
 use super::{Concerns, Record, RecordValue};
-use crate::log::format;
 
 impl Record for User {
     type Key = UserName;
     type Wire = wire::User;
     const NOUN: &'static str = "user";
-    const FORMAT: u32 = format::USERS;
     const WRITTEN_BY: Option<&'static str> = Some("`vtctl user`");
 
     fn concerns(&self) -> Concerns<'_> {

@@ -3,13 +3,11 @@
 use vt_proto::{ids::KeyspaceName, topology::VschemaTable, wire};
 
 use super::{Concerns, Record, RecordKey};
-use crate::log::format;
 
 impl Record for VschemaTable {
     type Key = (KeyspaceName, String);
     type Wire = wire::VschemaTable;
     const NOUN: &'static str = "vschema table";
-    const FORMAT: u32 = format::FIRST;
 
     fn concerns(&self) -> Concerns<'_> {
         Concerns::NoSet

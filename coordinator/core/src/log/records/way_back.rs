@@ -4,13 +4,11 @@
 use vt_proto::{follow::WayBack, ids::ReplicaSetName, wire};
 
 use super::{Concerns, Record, RecordKey};
-use crate::log::format;
 
 impl Record for WayBack {
     type Key = ReplicaSetName;
     type Wire = wire::WayBack;
     const NOUN: &'static str = "way back";
-    const FORMAT: u32 = format::WAYS_BACK;
     const WRITTEN_BY: Option<&'static str> = Some("`vtctl replica-set open --replicate-back`");
 
     fn concerns(&self) -> Concerns<'_> {

@@ -3,13 +3,11 @@
 use vt_proto::{wire, workflow::Workflow};
 
 use super::{Concerns, Record, RecordKey};
-use crate::log::format;
 
 impl Record for Workflow {
     type Key = u64;
     type Wire = wire::Workflow;
     const NOUN: &'static str = "workflow";
-    const FORMAT: u32 = format::WORKFLOWS;
     const WRITTEN_BY: Option<&'static str> = Some("`vtctl workflow`");
 
     /// Names no replica set. The workflow's sets are notified anyway, as each update also rewrites their shard records.

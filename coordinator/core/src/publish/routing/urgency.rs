@@ -24,8 +24,6 @@ pub(super) fn urgency(old: Option<&ReplicaSetRoute>, new: Option<&ReplicaSetRout
         && old.state == new.state
         && old.primary == new.primary
         && old.candidate == new.candidate
-        && old.knows_users == new.knows_users
-        && old.has_keyspace_accounts == new.has_keyspace_accounts
         && old.lineage == new.lineage
         && old.atomic_commits == new.atomic_commits
         && old.busy == new.busy

@@ -27,7 +27,6 @@ use crate::{
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(600);
 /// The target size of an INSERT in the dump. The statement ends with the row that reaches this size.
 const INSERT_BYTES: usize = 1 << 20;
-const ER_PARSE_ERROR: u16 = 1064;
 const ER_NO_SUCH_TABLE: u16 = 1146;
 /// The session settings for both writing and loading the dump. An import recognises an export by their second line.
 const SESSION: &str = "SET NAMES utf8mb4;\nSET time_zone = '+00:00', sql_mode = 'NO_AUTO_VALUE_ON_ZERO', foreign_key_checks = 0;\n\
@@ -162,18 +161,9 @@ impl<W: Write> Export<W> {
 
     /// Asks the router for the number of stored programs, and whether the snapshot may hold only part of a transaction.
     async fn facts(&mut self) -> anyhow::Result<(usize, bool)> {
-        match self.ask("SHOW VITRAIL EXPORT").await {
-            Err(error) if has_code(&error, ER_PARSE_ERROR) => {
-                output::note(
-                    "this router is too old to check the export: without the right ddl it lacks routines, triggers and events, and from replicas it may have parts of transactions",
-                );
-                Ok((0, false))
-            }
-            rows => {
-                let row = rows?.pop().context("SHOW VITRAIL EXPORT returned no row")?;
-                Ok((text(&row, 0).parse()?, text(&row, 1) == "1"))
-            }
-        }
+        let mut rows = self.ask("SHOW VITRAIL EXPORT").await?;
+        let row = rows.pop().context("SHOW VITRAIL EXPORT returned no row")?;
+        Ok((text(&row, 0).parse()?, text(&row, 1) == "1"))
     }
 
     /// The kind and the SQL of each routine, trigger and event. They are read first, so that a refusal comes at once.

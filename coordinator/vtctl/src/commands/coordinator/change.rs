@@ -5,8 +5,8 @@ use std::time::{Duration, Instant};
 
 use serde::Serialize;
 use vt_proto::wire::{
-    AddCoordinatorRequest, ListCoordinatorsRequest, RemoveCoordinatorRequest,
-    ReplaceCoordinatorRequest, SetCoordinatorAddressRequest, Standing, TransferLeadershipRequest,
+    AddCoordinatorRequest, RemoveCoordinatorRequest, ReplaceCoordinatorRequest,
+    SetCoordinatorAddressRequest, TransferLeadershipRequest,
 };
 
 use super::{Wait, group};
@@ -58,29 +58,11 @@ pub async fn add(
         request_id: request_id(),
     };
     let answer = client.call(request, AdminClient::add_coordinator).await?;
-    if is_non_voter {
-        check_has_no_vote(&mut client, answer.id).await?;
-    }
     let change = MembershipChange {
         joins: Some(answer.id),
         leaves: None,
     };
     follow(global, &mut client, answer.revision, change, wait).await
-}
-
-/// A leader of an earlier release does not know the option, and adds a voter.
-async fn check_has_no_vote(client: &mut Client, id: u64) -> Result<(), Failure> {
-    let request = ListCoordinatorsRequest { stale: false };
-    let group = client.call(request, AdminClient::list_coordinators).await?;
-    let mut records = group.members.into_iter().filter_map(|it| it.coordinator);
-    if records.any(|it| it.id == id && it.standing() == Standing::Voter) {
-        let message = format!(
-            "the leading coordinator is too old for --no-vote, and has added {id} as a voter"
-        );
-        let next = format!("run `vtctl coordinator remove {id}`, and upgrade the coordinators");
-        return Err(Failure::new(Kind::Failed, message).next(next));
-    }
-    Ok(())
 }
 
 pub async fn remove(global: &Global, id: u64, wait: &Wait) -> anyhow::Result<()> {

@@ -10,7 +10,7 @@ use anyhow::Context as _;
 
 use crate::failure::{Failure, Kind};
 
-/// The exit code of `vt-agent find-mysqld` if there is no usable server. An older agent has no such command, and exits with 2.
+/// The exit code of `vt-agent find-mysqld` if there is no usable server.
 const NOT_FOUND: i32 = 1;
 
 /// Checks that MySQL is installed by asking the agent, which finds the server it would start and has its own timeout.

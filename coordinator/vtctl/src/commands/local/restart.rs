@@ -59,7 +59,7 @@ pub async fn run(global: &Global) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Whether this process is an agent that listens for a successor. Those of earlier releases do not.
+/// Whether this process is an agent that listens for a successor.
 async fn is_handing_over(cluster: &Cluster, member: &Member, mark: &ProcessId) -> bool {
     let called = UnixStream::connect(cluster.member_data_dir(member).join("agent.sock")).await;
     called

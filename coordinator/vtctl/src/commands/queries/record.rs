@@ -172,9 +172,7 @@ async fn read(
             loop {
                 let rows = timeout(ANSWER_TIMEOUT, session.query("SHOW VITRAIL RECORDING")).await;
                 let rows = rows.context("the router did not answer")?;
-                let rows = rows.context(
-                    "the router cannot record; if it is older than this vtctl, upgrade it",
-                )?;
+                let rows = rows.context("the router cannot record")?;
                 if answers.send((router.clone(), Ok(rows))).await.is_err() {
                     return Ok(());
                 }

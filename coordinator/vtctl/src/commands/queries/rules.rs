@@ -190,12 +190,6 @@ pub async fn list(client: &mut Client, global: &Global) -> anyhow::Result<()> {
     let listed = client
         .call(ListQueryRulesRequest {}, OnCallClient::list_query_rules)
         .await?;
-    if !listed.too_old.is_empty() {
-        let routers = listed.too_old.join(", ");
-        output::note(&format!(
-            "these routers are too old to apply rules; upgrade them: {routers}"
-        ));
-    }
     let rules = Rules::try_from(listed)?;
     output::print(global.output, &rules, |it| it.summary(vt_store::now_ms()))
 }

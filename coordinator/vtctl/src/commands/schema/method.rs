@@ -1,7 +1,6 @@
 //! Asks the primaries how a statement can run without blocking writes, and shows the answer.
 
 use serde::Serialize;
-use tonic::transport::Channel;
 use vt_proto::{
     text::bytes_text,
     wire::{PlanSchemaChangeRequest, SchemaChangeMethod as Method, WorkflowCheckResult as Checked},
@@ -71,15 +70,7 @@ pub async fn plan(
             statements: vec![for_workflow.clone()],
         };
         let mut client = global.client()?.patient(CHECK_PATIENCE);
-        let call = client.call(request, async |api: &mut WorkflowsClient<Channel>, it| {
-            match api.plan_schema_change(it).await {
-                // Older coordinators run every statement directly.
-                Err(status) if status.code() == tonic::Code::Unimplemented => {
-                    Ok(tonic::Response::new(Default::default()))
-                }
-                other => other,
-            }
-        });
+        let call = client.call(request, WorkflowsClient::plan_schema_change);
         checked = Progress::during("checking the table", call)
             .await?
             .plans
@@ -112,7 +103,7 @@ fn assume(checked: &mut Checked, rows: u64) -> Result<(), Failure> {
         let why = checked
             .problems
             .first()
-            .map_or("its agents or coordinators are too old", String::as_str);
+            .map_or("no primary has checked the table", String::as_str);
         return Err(Failure::new(
             Kind::Failed,
             format!("--rows cannot be applied: {why}"),

@@ -47,11 +47,10 @@ fn a_write_after_its_deadline_is_not_proposed() {
 fn a_rejected_request_stays_rejected_across_leader_changes_and_restarts() {
     let mut world = World::new(3);
     let leader = world.leader();
-    let state = world.hosts[&leader].member.as_ref().unwrap().core().state();
     let missing = Refusal::Missing {
         reason: "there is no keyspace shop".to_owned(),
     };
-    let refusal = crate::intent::refused(state, "a", &missing).unwrap();
+    let refusal = Command::refusal("a".to_owned(), missing.clone());
     let told = world.propose(leader, &refusal);
     world.rounds(3);
     let refused = Err(WriteError::Refused(missing));
