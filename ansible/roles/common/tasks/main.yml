@@ -42,11 +42,11 @@
 
 - name: Check that the new programs can run beside the running ones
   vars:
-    installed: "{{ vitrail_survey.stdout_lines | select('match', 'vtctl ') | map('split') | map(attribute=1) | first | default('') }}"
-    running: "{{ vitrail_survey.stdout_lines | select('match', 'service vt-(agent|coordinator) .* active$') | list }}"
+    older_programs: "{{ vitrail_survey.stdout_lines | select('match', 'vtctl 0[.][0-3][.]') | list }}"
+    running_services: "{{ vitrail_survey.stdout_lines | select('match', 'service vt-(agent|coordinator) .* active$') | list }}"
   ansible.builtin.assert:
     quiet: true
-    that: installed == '' or running | length == 0 or installed is version('0.4.0', '>=')
+    that: older_programs | length == 0 or running_services | length == 0
     fail_msg: >-
       This host runs a release of Vitrail before 0.4.0, which cannot run beside this one. Upgrade the cluster to 0.4.0 first;
       see docs/operations/upgrades.md#upgrade-from-an-older-release.
