@@ -1,6 +1,6 @@
 //! Replication statements on the administrative connection: server status (`status`), threads and channel (`control`),
 //! semi-sync (`semisync`), disabling and enabling writes (`fence`), the accounts of other tablets (`accounts`) and of
-//! the routers' users (`users`), existing schemas (`schemas`), sessions that delay a switchover (`holders`), the
+//! the routers' users (`users`, `definers`), existing schemas (`schemas`), sessions that delay a switchover (`holders`), the
 //! source's GTID set (`source`), a source outside the cluster (`old_server`), and whether data arrives from the source
 //! (`receiver`).
 //!
@@ -8,6 +8,7 @@
 
 pub mod accounts;
 pub mod control;
+pub mod definers;
 pub mod fence;
 pub mod holders;
 pub mod old_server;

@@ -13,7 +13,7 @@ use vt_proto::user::{ALLOW_ANY_DEFINER, STREAM_USER, stream_password};
 
 use super::{
     accounts::{AccountsError, be_alone},
-    fence, quoted,
+    definers, fence, quoted,
 };
 use crate::config::PasswordFile;
 use crate::mysqld::{
@@ -111,7 +111,13 @@ pub async fn settle(
     let strangers: Vec<&String> = strangers.map(|(name, _)| name).collect();
     let mut internal = internal(&mut conn, &found, secrets).await?;
     internal.extend(stale.statements);
-    if due.is_empty() && strangers.is_empty() && internal.is_empty() {
+    // A definer gets a stand-in only once all wanted accounts exist.
+    let stand_ins = if due.is_empty() {
+        definers::stand_ins(&mut conn).await?
+    } else {
+        Vec::new()
+    };
+    if due.is_empty() && strangers.is_empty() && internal.is_empty() && stand_ins.is_empty() {
         remember(known, &found, wanted);
         return Ok(Left::Nothing);
     }
@@ -127,6 +133,7 @@ pub async fn settle(
         secret: &secrets.file.app.used,
         file: secrets.file,
         stale: &stale.users,
+        stand_ins: &stand_ins,
     };
     let changed = changing.all(&mut conn, &internal, &due, &strangers).await;
     if is_closed {
@@ -135,6 +142,9 @@ pub async fn settle(
     let left = changed?;
     if left == Left::Nothing {
         remember(known, &find(&mut conn).await?, wanted);
+        if !due.is_empty() && !definers::stand_ins(&mut conn).await?.is_empty() {
+            return Ok(Left::More);
+        }
     }
     Ok(left)
 }
@@ -274,6 +284,7 @@ struct Changing<'a> {
     file: &'a PasswordFile,
     /// The users whose accounts lack the passwords that are derived from `file`.
     stale: &'a BTreeSet<String>,
+    stand_ins: &'a [(String, String)],
 }
 
 impl Changing<'_> {
@@ -318,6 +329,12 @@ impl Changing<'_> {
                 return Ok(Left::More);
             }
             go_on(name, drop_user(conn, name).await)?;
+        }
+        for (name, statement) in self.stand_ins {
+            go_on(name, create_account(conn, statement).await)?;
+            if Instant::now() >= until && statement.starts_with("GRANT") {
+                return Ok(Left::More);
+            }
         }
         refusal.map_or(Ok(Left::Nothing), |error| {
             Err(AccountsError::Refused { users, error })
@@ -372,17 +389,18 @@ impl Changing<'_> {
 }
 
 /// Drops the account. If it is the definer of stored objects, it is locked instead, so that they keep working. MySQL would not
-/// refuse to drop it once the agent may name any definer.
+/// refuse to drop it once the agent may name any definer. A replica that is behind may yet get such objects.
 async fn drop_user(conn: &mut AdminConn, name: &str) -> Result<(), AdminError> {
     let name = quoted(name);
     let named = format!(
         "SELECT 1 FROM ({DEFINERS}) AS named (definer) WHERE definer = CAST('{name}@%' AS BINARY)"
     );
-    let statement = if conn.rows::<u8>(&named).await?.is_empty() {
-        format!("DROP USER IF EXISTS '{name}'@'%'")
-    } else {
-        format!("ALTER USER '{name}'@'%' ACCOUNT LOCK")
-    };
+    let statement =
+        if !definers::is_behind(conn).await? && conn.rows::<u8>(&named).await?.is_empty() {
+            format!("DROP USER IF EXISTS '{name}'@'%'")
+        } else {
+            format!("ALTER USER '{name}'@'%' ACCOUNT LOCK")
+        };
     conn.execute(&statement).await
 }
 

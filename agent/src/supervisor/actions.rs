@@ -25,7 +25,7 @@ use crate::{
         undone_renames::SchemaDirectories,
         version::Version,
     },
-    replication::{accounts, control, fence, old_server, semisync, source},
+    replication::{accounts, control, definers, fence, old_server, semisync, source},
 };
 
 /// How long mysqld may take to exit and restart with the cloned data.
@@ -182,7 +182,13 @@ async fn start_applier(host: &mut Host) -> ActionResult {
     let conn = host.pool.main().await.map_err(said)?;
     let removed = orphans::remove(conn, &host.layout.mysql_dir).await;
     removed.map_err(said)?;
-    control::start_sql_thread(conn).await.map_err(said)
+    if !definers::lack_rights(conn).await.map_err(said)? {
+        return control::start_sql_thread(conn).await.map_err(said);
+    }
+    let own = AdminConn::connect(&host.layout.socket(), host.credentials.admin.expose()).await;
+    let (_, spare) = host.pool.both().await.map_err(said)?;
+    let started = definers::start_with_loan(own.map_err(said)?, spare);
+    started.await.map_err(said)
 }
 
 async fn settle_accounts(host: &mut Host, open: &[String]) -> ActionResult {

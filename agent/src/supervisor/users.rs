@@ -36,6 +36,9 @@ const REFUSED_FOR: Duration = Duration::from_secs(10);
 /// The most users that get a warm-up login. mysqld hashes the others' passwords at their first real login.
 const INTRODUCED_MAX: usize = 100;
 const TABLES: &str = "CHECKSUM TABLE mysql.user, mysql.db, mysql.tables_priv, mysql.global_grants";
+/// New objects can name a definer that has no account here.
+const OBJECTS_MADE: &str = "SHOW GLOBAL STATUS WHERE variable_name IN \
+    ('Com_create_view', 'Com_create_trigger', 'Com_create_procedure', 'Com_create_function', 'Com_create_event')";
 
 type Checksums = Vec<(String, Option<u64>)>;
 
@@ -211,5 +214,7 @@ impl Users {
 
 async fn checksums(socket: PathBuf, password: &str) -> Option<Checksums> {
     let mut conn = AdminConn::connect(&socket, password).await.ok()?;
-    conn.rows(TABLES).await.ok()
+    let mut all: Checksums = conn.rows(TABLES).await.ok()?;
+    all.extend(conn.rows(OBJECTS_MADE).await.ok()?);
+    Some(all)
 }

@@ -98,3 +98,55 @@ def programs_of_other_databases_do_not_stop_a_migration(stage: Stage) -> None:
     until("the row has arrived", lambda: all(map(has_arrived, stage.cluster.routers)), pause=0.3)
     old.open()
     equal(stage.application("shop").column("SELECT id FROM orders"), [1], "the rows after the cutover")
+
+
+@scenario(364, own_cluster=(1, 2))
+def a_replica_applies_the_objects_of_definers_that_have_changed_meanwhile(stage: Stage) -> None:
+    cluster = stage.cluster
+    (replica,) = cluster.replicas()
+    unseen, dropped, revoked = (stage.keyspace() for _ in range(3))
+
+    def define(name: str, user: User) -> None:
+        user.connect(name).run(TABLE, *(it.format("") for it in OBJECTS))
+
+    def has_caught_up() -> bool:
+        with cluster.admin(cluster.primary()) as source, cluster.admin(replica) as admin:
+            return admin.value(f"SELECT GTID_SUBSET('{source.value('SELECT @@gtid_executed')}', @@gtid_executed)") == 1
+
+    def rights_of(user: User, alias: str) -> list[str]:
+        with cluster.admin(alias) as admin:
+            return admin.column(f"SHOW GRANTS FOR {user.name}")
+
+    def delay(seconds: int) -> bool:
+        # The agent may start the applier in between.
+        with suppress(pymysql.MySQLError), cluster.admin(replica) as admin:
+            admin.run("STOP REPLICA SQL_THREAD", f"CHANGE REPLICATION SOURCE TO SOURCE_DELAY = {seconds}")
+            return True
+        return False
+
+    # The replica lags while one definer is dropped, and another loses its rights.
+    leaving, staying = User(stage, f"read,write,ddl:{dropped}"), User(stage, f"read,write,ddl:{revoked}")
+    until("the accounts exist", lambda: locks_of(stage, leaving) + locks_of(stage, staying) == ["N"] * 4)
+    until("the replica is delayed", lambda: delay(3600))
+    define(dropped, leaving)
+    define(revoked, staying)
+    cluster.vtctl("user", "drop", leaving.name)
+    staying.change("revoke", "read,write,ddl", revoked)
+    until("the replica has the change", lambda: revoked not in str(rights_of(staying, replica)) and "N" not in locks_of(stage, leaving))
+    until("the delay has ended", lambda: delay(0))
+    until("the replica has caught up", has_caught_up, pause=0.3)
+    for user in (leaving, staying):
+        until("both have the same rights", lambda user=user: rights_of(user, replica) == rights_of(user, cluster.primary()))
+
+    # Its agent misses the whole life of a third.
+    kill([cluster.pid(f"agent-{replica}")])
+    passing = User(stage, f"read,write,ddl:{unseen}", router=cluster.primary())
+    define(unseen, passing)
+    cluster.vtctl("user", "drop", passing.name)
+    cluster.vtctl("local", "up", "--no-wait")
+    until("the replica has caught up", has_caught_up, pause=0.3)
+    equal(locks_of(stage, passing), ["Y", "Y"], "whether the accounts are locked")
+    cluster.heal()
+    cluster.vtctl("replica-set", "switchover", MAIN)
+    for name in (dropped, unseen):
+        check_objects(stage, name)
