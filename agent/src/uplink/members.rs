@@ -160,7 +160,7 @@ impl Shared {
             // A leader that was cut off may not know yet that it has been replaced.
             let is_news = !is_current(&known) && term > known.map_or(0, |it| it.1);
             // A second announcement would interrupt a stream that a busy leader is about to take in.
-            if is_news && term > announced_term {
+            if is_news && term != announced_term {
                 announced_term = term;
                 self.elected.send_replace(Some(member.clone()));
             }
