@@ -3,6 +3,7 @@
 //! statement that waited for an acknowledgement would block the acker's login.
 
 use std::{
+    borrow::Cow,
     collections::{BTreeMap, BTreeSet},
     path::Path,
     time::Duration,
@@ -79,18 +80,7 @@ pub async fn settle(
 ) -> Result<Left, AccountsError> {
     be_alone(&mut conn).await?;
     let mut found = find(&mut conn).await?;
-    let ignores_case: Vec<bool> = conn.rows("SELECT @@lower_case_table_names <> 0").await?;
-    let lower: Vec<Account>;
-    let mut wanted = wanted;
-    if ignores_case == [true] {
-        lower = wanted.iter().map(Account::with_lower_case_tables).collect();
-        wanted = &lower;
-        for account in wanted {
-            if let Some(found) = found.get_mut(&account.name) {
-                account.respell(&mut found.held);
-            }
-        }
-    }
+    let wanted = &spelled_for(&mut conn, wanted, &mut found).await?;
     let stale = passwords::due(&mut conn, secrets.file).await?;
     let is_due = |account: &&Account| match found.get(&account.name) {
         None => true,
@@ -147,6 +137,25 @@ pub async fn settle(
         }
     }
     Ok(left)
+}
+
+/// The wanted accounts as this server spells their tables. Where it ignores case, `found` is spelled alike.
+async fn spelled_for<'a>(
+    conn: &mut AdminConn,
+    wanted: &'a [Account],
+    found: &mut BTreeMap<String, StoredAccount>,
+) -> Result<Cow<'a, [Account]>, AdminError> {
+    let ignores_case: Vec<bool> = conn.rows("SELECT @@lower_case_table_names <> 0").await?;
+    if ignores_case != [true] {
+        return Ok(wanted.into());
+    }
+    let lower = Vec::from_iter(wanted.iter().map(Account::with_lower_case_tables));
+    for account in &lower {
+        if let Some(found) = found.get_mut(&account.name) {
+            account.respell(&mut found.held);
+        }
+    }
+    Ok(lower.into())
 }
 
 fn remember(known: &mut Prints, found: &BTreeMap<String, StoredAccount>, wanted: &[Account]) {
