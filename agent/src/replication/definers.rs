@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 
-use vt_proto::topology::REPLICATION_USERS;
+use vt_proto::{gtid::GtidSet, topology::REPLICATION_USERS};
 use vt_sql::splice::quoted_name;
 
 use super::{
@@ -86,9 +86,15 @@ pub(super) async fn stand_ins(conn: &mut AdminConn) -> Result<Vec<(String, Strin
 
 /// Whether this server may yet apply DDL that its source has run.
 pub(super) async fn is_behind(conn: &mut AdminConn) -> Result<bool, AdminError> {
-    let query = "SELECT 1 FROM performance_schema.replication_connection_status \
-                 WHERE service_state <> 'ON' OR NOT GTID_SUBSET(received_transaction_set, @@global.gtid_executed)";
-    Ok(!conn.rows::<u8>(query).await?.is_empty())
+    let query = "SELECT service_state = 'ON', received_transaction_set, @@global.gtid_executed \
+                 FROM performance_schema.replication_connection_status";
+    let channels: Vec<(bool, String, String)> = conn.rows(query).await?;
+    // Compared here: on MySQL 8.0.26, a condition with GTID_SUBSET has taken a delayed replica for a level one.
+    let is_level = |(is_connected, received, executed): &(bool, String, String)| {
+        let sets = received.parse().ok().zip(executed.parse::<GtidSet>().ok());
+        *is_connected && sets.is_some_and(|(received, executed)| executed.contains(&received))
+    };
+    Ok(!channels.iter().all(is_level))
 }
 
 /// Whether the applier has stopped because a definer has lost rights.
