@@ -127,7 +127,9 @@ impl Pair {
             .await
             .ok()?;
             let of_source = |set: &GtidSet| set.of_server(&here.server_uuid).count();
-            (of_source(&there.received) > of_source(&here.executed)).then_some(())
+            // The source sends a commit before its session begins to wait.
+            let is_received = of_source(&there.received) > of_source(&here.executed);
+            (is_received && here.wait_sessions > 0).then_some(())
         })
         .await
         .unwrap();
@@ -252,7 +254,7 @@ async fn commits_received_before_a_replica_enables_semi_sync_are_acknowledged_on
 
         let action = pair.next(&mut memory, now_ms + 5_000).await;
         let Some(Action::StartWork(push @ Work::Push { .. })) = action else {
-            panic!("{statement}: {action:?}");
+            panic!("{statement}: {action:?} with {memory:?}");
         };
         let alias = "z-1".parse().unwrap();
         let pushed = carry_out(socket.clone(), passwords.clone(), &push, &alias).await;
