@@ -212,7 +212,7 @@ async fn start(
     let (mut of_router, mut others) = (Tasks::default(), Tasks::default());
     let (cancel, tasks) = (&others.cancel, &mut others.all);
     let mut registry = Registry::default();
-    vt_process::register(&mut registry);
+    vt_process::metrics::register(&mut registry);
     pending_passwords::register(config, &mut registry);
     passwords::follow(config).await;
     // The TLS files are watched for changes as long as `live` exists.

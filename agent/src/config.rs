@@ -2,8 +2,9 @@
 //! first. Secrets are stored in a separate file and are never printed.
 
 use std::{
-    fmt, fs, io,
-    net::{Ipv6Addr, SocketAddr},
+    cell::Cell,
+    fs, io,
+    net::{IpAddr, Ipv6Addr, SocketAddr},
     num::NonZeroU32,
     os::unix::fs::PermissionsExt,
     path::{Path, PathBuf},
@@ -14,22 +15,24 @@ use rustls::pki_types::{CertificateDer, pem::PemObject};
 use vt_agent_core::locks::APPLIER_WAIT_MS_DEFAULT;
 use vt_client::ClientTls;
 pub use vt_client::Secret;
+pub use vt_process::config::ConfigErrors;
+use vt_process::{
+    config::{self, Section, absolute, parsed, socket_address},
+    logging::LogConfig,
+    transport,
+};
 use vt_proto::{
     ids::{CellName, ReplicaSetName, TabletAlias},
-    text::line_of,
     topology::{Endpoint, TabletKind},
 };
 use vt_tls::files::TlsFiles as ControlTls;
 
 pub use self::credentials::{Credentials, Password, PasswordFile};
-use self::section::{Section, endpoint, socket_address};
 pub use self::{audit::AuditConfig, limits::RouterLimits};
 
 mod audit;
-mod control;
 mod credentials;
 mod limits;
-mod section;
 
 /// The identity of this host's tablet in the cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -127,20 +130,6 @@ pub struct TracingConfig {
     pub tell_server: bool,
 }
 
-/// How log lines look.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum LogFormat {
-    Text,
-    Json,
-}
-
-/// What is logged and how.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct LogConfig {
-    pub format: LogFormat,
-    pub filter: String,
-}
-
 /// The whole configuration of an agent.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Config {
@@ -186,56 +175,19 @@ impl Config {
     }
 }
 
-/// All errors in a configuration, one per line.
-#[derive(Debug, thiserror::Error)]
-#[error("{}", .0.join("\n"))]
-pub struct ConfigErrors(pub Vec<String>);
-
 /// Reads and checks the configuration and the files that it names.
 pub fn load(path: &Path) -> Result<Config, ConfigErrors> {
-    let mut errors = Vec::new();
-    let table = match read_table(path) {
-        Ok(table) => table,
-        Err(error) => return Err(ConfigErrors(vec![error])),
-    };
-    let config = resolve(path, table, &mut errors);
-    match config {
-        Some(config) if errors.is_empty() => Ok(config),
-        _ => {
-            let (text, file) = (
-                fs::read_to_string(path).unwrap_or_default(),
-                format!("{}: ", path.display()),
-            );
-            let located = |error: String| match error.strip_prefix(&file) {
-                Some(mistake) => format!("{file}{}", vt_proto::text::with_line(mistake, &text)),
-                None => error,
-            };
-            Err(ConfigErrors(errors.into_iter().map(located).collect()))
-        }
-    }
+    let mut of_credentials = Vec::new();
+    let config = config::load(path, |root| resolve(root, &mut of_credentials));
+    config.map_err(|errors| ConfigErrors([errors.0, of_credentials].concat()))
 }
 
-fn read_table(path: &Path) -> Result<toml::Table, String> {
-    let text = fs::read_to_string(path)
-        .map_err(|error| format!("{}: cannot be read: {error}", path.display()))?;
-    text.parse::<toml::Table>().map_err(|error| {
-        let line = line_of(&text, error.span().unwrap_or_default().start);
-        let what = error.message().replace('\n', " ");
-        format!("{}: is not TOML: line {line}: {what}", path.display())
-    })
-}
-
-fn resolve(path: &Path, table: toml::Table, errors: &mut Vec<String>) -> Option<Config> {
-    let mut root = Section::new(path, "", table);
-    let coordinators = root.endpoints("coordinators");
-    let data_dir = root.path("data_dir");
+fn resolve(mut root: Section<'_>, of_credentials: &mut Vec<String>) -> Option<Config> {
+    let data_dir = root.required("data_dir", absolute);
     let http_listen = root.required("http_listen", socket_address);
-    let credentials_file = root.path("credentials_file");
-    let tablet = root.section("tablet");
-    let mysqld = root.section("mysqld");
-    let router = root.section("router");
-    let tracing = root.section("tracing");
-    let log = root.section("log");
+    let credentials_file = root.required("credentials_file", absolute);
+    let [tablet, mysqld, router, tracing] =
+        ["tablet", "mysqld", "router", "tracing"].map(|it| root.section(it));
     if tablet.is_some() != mysqld.is_some() {
         root.mistake(
             "[tablet] and [mysqld] belong together: set both, or neither for an agent that is only a router",
@@ -251,9 +203,10 @@ fn resolve(path: &Path, table: toml::Table, errors: &mut Vec<String>) -> Option<
             "[tracing] traces the statements of a router: add [router], or remove [tracing]",
         );
     }
-    let tls = control::resolve(&mut root, &coordinators, http_listen, errors);
-    let router = router.map(|section| resolve_router(section, tls.is_some(), errors));
-    let of_router = router.as_ref().and_then(|it| it.as_ref()?.server_tls);
+    let tls = transport::resolve(&mut root, &[("http_listen", http_listen)]);
+    let coordinators = coordinators(&mut root);
+    let router = router.and_then(|section| resolve_router(section, tls.is_some()));
+    let of_router = router.as_ref().and_then(|it| it.server_tls);
     let server_tls = server_tls(&mut root, tls.is_some());
     if server_tls
         .zip(of_router)
@@ -261,15 +214,15 @@ fn resolve(path: &Path, table: toml::Table, errors: &mut Vec<String>) -> Option<
     {
         root.mistake("server_tls has another value in [router]: remove one of the two");
     }
-    root.finish(errors);
-
     let has_tablet = tablet.is_some();
-    let tablet = tablet.and_then(|section| resolve_tablet(section, errors));
-    let mysqld = mysqld.and_then(|section| resolve_mysqld(section, data_dir.as_deref(), errors));
-    let tracing = tracing.map(|section| resolve_tracing(section, errors));
-    let log = log.map_or(Some(default_log()), |section| resolve_log(section, errors));
+    let tablet = tablet.and_then(resolve_tablet);
+    let mysqld = mysqld.and_then(|section| resolve_mysqld(section, data_dir.as_deref()));
+    let (tracing, log) = (
+        tracing.and_then(resolve_tracing),
+        LogConfig::resolve(&mut root),
+    );
     let credentials = credentials_file.and_then(|path| {
-        let file = PasswordFile::load(&path, has_tablet).map_err(|found| errors.extend(found));
+        let file = PasswordFile::load(&path, has_tablet).map_err(|found| *of_credentials = found);
         Some(Credentials::new(path, file.ok()?))
     });
     // An agent on loopback has no other hosts.
@@ -286,22 +239,40 @@ fn resolve(path: &Path, table: toml::Table, errors: &mut Vec<String>) -> Option<
         server_tls: server_tls.or(of_router).unwrap_or(by_default),
         credentials: credentials?,
         tablet: tablet.zip(mysqld),
-        router: match router {
-            Some(router) => Some(router?),
-            None => None,
-        },
-        tracing: match tracing {
-            Some(tracing) => Some(tracing?),
-            None => None,
-        },
-        log: log?,
+        router,
+        tracing,
+        log,
     })
 }
 
-fn resolve_tablet(mut section: Section, errors: &mut Vec<String>) -> Option<TabletConfig> {
-    let alias = section.required("alias", |text| parse::<TabletAlias>(&text));
-    let replica_set = section.required("replica_set", |text| parse::<ReplicaSetName>(&text));
-    let kind = section.required("kind", |text| match text.as_str() {
+fn coordinators(root: &mut Section<'_>) -> Vec<Endpoint> {
+    let plaintext = !root.has("tls") && root.has("plaintext");
+    let listed = Cell::new(false);
+    let all = root.list("coordinators", |text| {
+        listed.set(true);
+        let endpoint: Endpoint = text.parse()?;
+        let host = endpoint.host.trim_matches(['[', ']']);
+        if plaintext
+            && host != "localhost"
+            && !host.parse().is_ok_and(|it: IpAddr| it.is_loopback())
+        {
+            return Err(format!("{text} {}", transport::NEEDS_TLS));
+        }
+        Ok(endpoint)
+    });
+    if !listed.get() {
+        root.wrong(
+            "coordinators",
+            "must list every coordinator, as \"host:port\"",
+        );
+    }
+    all
+}
+
+fn resolve_tablet(mut section: Section<'_>) -> Option<TabletConfig> {
+    let alias = section.required("alias", parsed);
+    let replica_set = section.required("replica_set", parsed);
+    let kind = section.required("kind", |text| match text {
         "replica" => Ok(TabletKind::Replica),
         "rdonly" => Ok(TabletKind::Rdonly),
         other => Err(format!("'{other}' is neither \"replica\" nor \"rdonly\"")),
@@ -310,9 +281,8 @@ fn resolve_tablet(mut section: Section, errors: &mut Vec<String>) -> Option<Tabl
         Ok(address) if !address.is_loopback() => Err(format!(
             "MySQL replication does not accept an IPv6 address such as {address}: use the host's name or its IPv4 address"
         )),
-        _ => Ok(text),
+        _ => Ok(text.to_owned()),
     });
-    section.finish(errors);
     Some(TabletConfig {
         alias: alias?,
         replica_set: replica_set?,
@@ -321,29 +291,17 @@ fn resolve_tablet(mut section: Section, errors: &mut Vec<String>) -> Option<Tabl
     })
 }
 
-fn parse<T: std::str::FromStr>(text: &str) -> Result<T, String>
-where
-    T::Err: fmt::Display,
-{
-    text.parse().map_err(|error: T::Err| error.to_string())
-}
-
-fn resolve_mysqld(
-    mut section: Section,
-    data_dir: Option<&Path>,
-    errors: &mut Vec<String>,
-) -> Option<MysqldConfig> {
-    let port = section.port("port");
-    let mysql_dir = section.optional_path("data_dir");
-    let prefix = section.optional_path("prefix");
-    let include = section.optional_path("include");
-    let innodb_buffer_pool_size = section.optional("innodb_buffer_pool_size");
-    let template_dir = section.optional_path("template_dir");
+fn resolve_mysqld(mut section: Section<'_>, data_dir: Option<&Path>) -> Option<MysqldConfig> {
+    let port = section.require("port").port("port");
+    let mysql_dir = section.optional("data_dir", absolute);
+    let prefix = section.optional("prefix", absolute);
+    let include = section.optional("include", absolute);
+    let innodb_buffer_pool_size = section.optional("innodb_buffer_pool_size", parsed);
+    let template_dir = section.optional("template_dir", absolute);
     let applier_wait_max = section.seconds("applier_wait_max_s");
     if let Some(include) = include.as_deref().filter(|include| !include.is_file()) {
-        section.mistake(&format!("include: {} is not a file", include.display()));
+        section.wrong("include", format!("{} is not a file", include.display()));
     }
-    section.finish(errors);
     Some(MysqldConfig {
         port: port?,
         data_dir: mysql_dir.or_else(|| data_dir.map(|dir| dir.join("mysql")))?,
@@ -356,27 +314,21 @@ fn resolve_mysqld(
     })
 }
 
-fn resolve_router(
-    mut section: Section,
-    has_ca: bool,
-    errors: &mut Vec<String>,
-) -> Option<RouterConfig> {
+fn resolve_router(mut section: Section<'_>, has_ca: bool) -> Option<RouterConfig> {
     let listen = section.required("listen", socket_address);
-    let users_file = section.path("users_file");
+    let users_file = section.required("users_file", absolute);
     let tls = resolve_router_tls(&mut section);
     let server_tls = server_tls(&mut section, has_ca);
     let statement_time_max = section.seconds("statement_time_max_s");
     let transaction_time_max = section.seconds("transaction_time_max_s");
     let client_write_time_max = section.seconds("client_write_time_max_s");
-    let cell = section.optional_as("cell", |text| parse::<CellName>(&text));
+    let cell = section.optional("cell", parsed);
     let replica_lag_max = section.milliseconds("replica_lag_max_ms");
     let read_wait = section.milliseconds("read_wait_ms");
     let slow_statement = section.milliseconds("slow_statement_ms");
     let log_one_of = section.positive("log_one_of");
     let no_scatter = section.flag("no_scatter");
-    let keyspaces_by_sql = section.optional_as("keyspaces_by_sql", |it| {
-        it.parse().map_err(|error| format!("{error}"))
-    });
+    let keyspaces_by_sql = section.optional("keyspaces_by_sql", parsed);
     let is_tls_required = section.flag("tls_required");
     let is_tls_off = section.flag("tls_off");
     let is_short_path_off = section.flag("short_path_off");
@@ -389,13 +341,12 @@ fn resolve_router(
             "tls_required needs tls_certificate and tls_key, or [tls]; without them no client could connect",
         );
     }
-    let server_version = section.optional_as("server_version", server_version);
+    let server_version = section.optional("server_version", server_version);
     let limits = RouterLimits::resolve(&mut section);
     let audit = AuditConfig::resolve(&mut section);
-    if let Some(users_file) = users_file.as_deref() {
-        section.check_secret_file("users_file", users_file);
+    if let Some(Err(error)) = users_file.as_deref().map(check_secret_permissions) {
+        section.wrong("users_file", error);
     }
-    section.finish(errors);
     Some(RouterConfig {
         listen: listen?,
         users_file: users_file?,
@@ -420,8 +371,8 @@ fn resolve_router(
     })
 }
 
-fn server_tls(section: &mut Section, has_ca: bool) -> Option<ServerTls> {
-    section.optional_as("server_tls", |text| match text.as_str() {
+fn server_tls(section: &mut Section<'_>, has_ca: bool) -> Option<ServerTls> {
+    section.optional("server_tls", |text| match text {
         "off" => Ok(ServerTls::Off),
         "encrypt" => Ok(ServerTls::Encrypt),
         "verify" if has_ca => Ok(ServerTls::Verify),
@@ -435,13 +386,13 @@ fn server_tls(section: &mut Section, has_ca: bool) -> Option<ServerTls> {
 }
 
 /// Validates a configured server version. Clients parse its leading numbers.
-fn server_version(text: String) -> Result<String, String> {
+fn server_version(text: &str) -> Result<String, String> {
     let numbers = text
         .split(['.', '-'])
         .map_while(|part| part.parse::<u16>().ok());
     let is_plain = text.bytes().all(|byte| byte.is_ascii_graphic());
     if is_plain && numbers.count() >= 3 {
-        Ok(text)
+        Ok(text.to_owned())
     } else {
         Err(format!(
             "'{text}' must start with a version such as 8.4.0, and be ASCII without spaces"
@@ -449,19 +400,18 @@ fn server_version(text: String) -> Result<String, String> {
     }
 }
 
-fn resolve_tracing(mut section: Section, errors: &mut Vec<String>) -> Option<TracingConfig> {
+fn resolve_tracing(mut section: Section<'_>) -> Option<TracingConfig> {
     let collector = section.required("collector", |text| {
         if text.contains('/') {
             Err(format!(
                 "'{text}' is not host:port (leave out http:// and the path)"
             ))
         } else {
-            endpoint(&text)
+            text.parse()
         }
     });
     let one_of = section.positive("one_of");
     let tell_server = section.flag("tell_server");
-    section.finish(errors);
     Some(TracingConfig {
         collector: collector?,
         one_of,
@@ -469,12 +419,12 @@ fn resolve_tracing(mut section: Section, errors: &mut Vec<String>) -> Option<Tra
     })
 }
 
-fn resolve_router_tls(section: &mut Section) -> Option<TlsFiles> {
-    let certificate = section.optional_path("tls_certificate");
-    let key = section.optional_path("tls_key");
-    let client_ca = section.optional_path("tls_client_ca");
+fn resolve_router_tls(section: &mut Section<'_>) -> Option<TlsFiles> {
+    let certificate = section.optional("tls_certificate", absolute);
+    let key = section.optional("tls_key", absolute);
+    let client_ca = section.optional("tls_client_ca", absolute);
     if let Some(Err(error)) = client_ca.as_deref().map(check_certificates) {
-        section.mistake(&format!("tls_client_ca: {error}"));
+        section.wrong("tls_client_ca", error);
     }
     match (certificate, key) {
         (Some(certificate), Some(key)) => Some(TlsFiles {
@@ -512,39 +462,8 @@ fn check_certificates(path: &Path) -> Result<(), String> {
     }
 }
 
-fn default_log() -> LogConfig {
-    LogConfig {
-        format: LogFormat::Text,
-        filter: "info".to_owned(),
-    }
-}
-
-fn resolve_log(mut section: Section, errors: &mut Vec<String>) -> Option<LogConfig> {
-    let format = match section.optional("format").as_deref() {
-        None | Some("text") => Some(LogFormat::Text),
-        Some("json") => Some(LogFormat::Json),
-        Some(other) => {
-            section.mistake(&format!(
-                "format: '{other}' is neither \"text\" nor \"json\""
-            ));
-            None
-        }
-    };
-    let filter = section
-        .optional("filter")
-        .unwrap_or_else(|| "info".to_owned());
-    if let Err(error) = filter.parse::<tracing_subscriber::filter::EnvFilter>() {
-        section.mistake(&format!("filter: '{filter}' is not a filter: {error}"));
-    }
-    section.finish(errors);
-    Some(LogConfig {
-        format: format?,
-        filter,
-    })
-}
-
 /// Checks that a file with secrets is accessible only to its owner.
-pub(crate) fn check_secret_permissions(path: &Path) -> Result<(), String> {
+fn check_secret_permissions(path: &Path) -> Result<(), String> {
     let metadata = fs::metadata(path).map_err(|error| match error.kind() {
         io::ErrorKind::NotFound => format!("{}: does not exist", path.display()),
         _ => format!("{}: cannot be read: {error}", path.display()),
@@ -558,11 +477,6 @@ pub(crate) fn check_secret_permissions(path: &Path) -> Result<(), String> {
         ));
     }
     Ok(())
-}
-
-/// Parses an entry of `coordinators`, which has the form `host:port`.
-pub(crate) fn parse_endpoint(text: &str) -> Result<Endpoint, String> {
-    endpoint(text)
 }
 
 #[cfg(test)]

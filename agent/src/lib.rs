@@ -9,7 +9,6 @@ pub mod config;
 pub mod disk_writes;
 pub mod guard;
 pub mod http;
-pub mod logging;
 pub mod metrics;
 pub mod mysqld;
 pub mod recovery;

@@ -12,7 +12,6 @@ use vt_agent::{
     app,
     config::{self, Config},
     guard::{self, GuardConfig},
-    logging,
     mysqld::binaries::Binaries,
     state_file, task,
 };
@@ -88,7 +87,7 @@ enum Command {
 }
 
 fn main() -> ExitCode {
-    logging::end_at_panics();
+    end_at_panics();
     let cli = Cli::parse();
     let command = cli.command.unwrap_or_else(|| Command::Run {
         args: cli.run.unwrap_or_else(|| ConfigArgs {
@@ -114,11 +113,11 @@ fn main() -> ExitCode {
         }),
         Command::Guard(args) => run_guard(&args),
         Command::Task { args, background } => with_config(args, |config, _| {
-            logging::start(&config.log)?;
+            vt_process::logging::start(&config.log)?;
             task::run(config, background)
         }),
         Command::Workflow(args) => with_config(args, |config, _| {
-            logging::start(&config.log)?;
+            vt_process::logging::start(&config.log)?;
             task::run_workflow(config)
         }),
         Command::CheckConfig(args) => check_config(&args),
@@ -153,6 +152,16 @@ fn find_mysqld(prefix: Option<&Path>) -> anyhow::Result<()> {
     print(&format!("{} {version}\n", mysqld.display()))
 }
 
+/// Makes a panic in any thread or task print its message and abort the process, so that the agent never keeps running
+/// with one component dead.
+fn end_at_panics() {
+    let say = std::panic::take_hook();
+    std::panic::set_hook(Box::new(move |panic| {
+        say(panic);
+        std::process::abort();
+    }));
+}
+
 fn refuse(errors: &config::ConfigErrors) -> ExitCode {
     eprintln!("{errors}");
     ExitCode::from(EXIT_CONFIG)
@@ -169,7 +178,7 @@ fn finish(result: anyhow::Result<()>) -> ExitCode {
 }
 
 fn run(config: Config, path: PathBuf, takes_over: bool) -> anyhow::Result<()> {
-    logging::start(&config.log)?;
+    vt_process::logging::start(&config.log)?;
     tokio::runtime::Builder::new_multi_thread()
         .worker_threads(CONTROL_THREADS)
         .enable_all()

@@ -1,22 +1,18 @@
 //! Reads and validates the configuration file, and reports all errors at once. It touches no other file.
 
-use std::{collections::BTreeMap, fmt, fs, net::SocketAddr, path::Path, path::PathBuf};
+use std::{collections::BTreeMap, net::SocketAddr, path::Path, path::PathBuf};
 
-use toml::{Table, Value};
 use vt_coordinator_core::QUIET_FROM_TABLETS;
+use vt_process::{
+    config::{self, ConfigErrors, Section, absolute, socket_address},
+    logging::LogConfig,
+    transport,
+};
+use vt_proto::topology::Endpoint;
 use vt_tls::{files::TlsFiles, listen::Limits};
-
-mod security;
 
 /// The most members in a configuration: five, one more during a replacement, and one spare.
 const MEMBERS_MAX: usize = 7;
-
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum LogFormat {
-    #[default]
-    Text,
-    Json,
-}
 
 /// The configuration of a coordinator.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -36,289 +32,105 @@ pub struct Config {
     pub limits: Limits,
     /// From this many tablets on, those of healthy replica sets report less often.
     pub quiet_from_tablets: usize,
-    pub log_format: LogFormat,
-    /// Which log lines are written, as in `info` or `info,vt_coordinator=debug`.
-    pub log_filter: String,
-}
-
-/// An invalid configuration file, with all its errors.
-#[derive(Debug, thiserror::Error)]
-pub struct ConfigError {
-    path: PathBuf,
-    mistakes: Vec<String>,
-}
-
-impl fmt::Display for ConfigError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let path = self.path.display();
-        write!(f, "the configuration file {path} cannot be used:")?;
-        for mistake in &self.mistakes {
-            write!(f, "\n  {mistake}")?;
-        }
-        Ok(())
-    }
+    pub log: LogConfig,
 }
 
 impl Config {
     /// Reads and checks the file.
-    pub fn load(path: &Path) -> Result<Self, ConfigError> {
-        let failed = |mistakes| ConfigError {
-            path: path.to_owned(),
-            mistakes,
-        };
-        let text = fs::read_to_string(path)
-            .map_err(|error| failed(vec![format!("it cannot be read: {error}")]))?;
-        let located = |it: &String| vt_proto::text::with_line(it, &text);
-        Self::parse(&text).map_err(|mistakes| failed(mistakes.iter().map(located).collect()))
-    }
-
-    /// Parses and validates the text of a file. Returns the configuration, or all errors.
-    pub fn parse(text: &str) -> Result<Self, Vec<String>> {
-        let table = text
-            .parse::<Table>()
-            .map_err(|error| vec![error.to_string().trim_end().replace('\n', "\n  ")])?;
-        let mut root = Section::new("", table);
-        let mut log = root.section("log");
-        let members = root.members();
-        let cluster = root.text("cluster");
-        let cluster = root.check("cluster", cluster, check_cluster);
-        let member_id = root.member_id();
-        let data_dir = root.text("data_dir");
-        let data_dir = root.check("data_dir", data_dir, check_path);
-        let listen = root.address("listen");
-        let http_listen = root.address("http_listen");
-        let quiet_from_tablets = root.positive("quiet_from_tablets");
-        let format = log.optional_text("format").unwrap_or("text".to_owned());
-        let log_format = log.check("format", Some(format), check_format);
-        let log_filter = log.optional_text("filter").unwrap_or("info".to_owned());
-        let log_filter = log.check("filter", Some(log_filter), check_filter);
-        check_together(&mut root, member_id, &members, listen, http_listen);
-        let listens = [("listen", listen), ("http_listen", http_listen)];
-        let security = security::resolve(&mut root, &listens);
-        let mut mistakes = root.finish();
-        mistakes.extend(log.finish());
-        let config = || {
-            Some(Self {
-                cluster: cluster?,
-                member_id: member_id?,
-                data_dir: data_dir?,
-                listen: listen?,
-                http_listen: http_listen?,
-                members,
-                tls: security.tls,
-                limits: security.limits,
-                quiet_from_tablets: quiet_from_tablets.unwrap_or(QUIET_FROM_TABLETS),
-                log_format: log_format?,
-                log_filter: log_filter?,
-            })
-        };
-        match config() {
-            Some(config) if mistakes.is_empty() => Ok(config),
-            _ => Err(mistakes),
-        }
+    pub fn load(path: &Path) -> Result<Self, ConfigErrors> {
+        config::load(path, resolve)
     }
 }
 
-fn check_together(
-    root: &mut Section,
-    member_id: Option<u64>,
-    members: &BTreeMap<u64, String>,
-    listen: Option<SocketAddr>,
-    http_listen: Option<SocketAddr>,
-) {
-    if let Some(id) = member_id
-        && !members.is_empty()
-        && !members.contains_key(&id)
-    {
-        root.mistake(
+fn resolve(mut root: Section<'_>) -> Option<Config> {
+    let cluster = root.required("cluster", cluster_name);
+    let member_id =
+        root.require("member_id")
+            .number("member_id", 1..=u64::MAX, "a whole number above zero");
+    let data_dir = root.required("data_dir", absolute);
+    let listen = root.required("listen", socket_address);
+    let http_listen = root.required("http_listen", socket_address);
+    let quiet_from_tablets = count(&mut root, "quiet_from_tablets", QUIET_FROM_TABLETS);
+    let members = members(&mut root);
+    if let Some(id) = member_id.filter(|id| !members.is_empty() && !members.contains_key(id)) {
+        root.wrong(
             "member_id",
-            &format!("member {id} is not listed in [members]"),
+            format!("member {id} is not listed in [members]"),
         );
     }
     if listen.is_some() && listen == http_listen {
-        root.mistake(
-            "http_listen",
-            "it is the same as listen: choose another port",
+        root.wrong("http_listen", "is the same as listen: choose another port");
+    }
+    let tls = transport::resolve(
+        &mut root,
+        &[("listen", listen), ("http_listen", http_listen)],
+    );
+    let mut limits = Limits::default();
+    if let Some(section) = &mut root.section("limits") {
+        limits.connections = count(section, "connections", limits.connections);
+        limits.connections_per_address = count(
+            section,
+            "connections_per_address",
+            limits.connections_per_address,
         );
     }
+    let log = LogConfig::resolve(&mut root);
+    Some(Config {
+        cluster: cluster?,
+        member_id: member_id?,
+        data_dir: data_dir?,
+        listen: listen?,
+        http_listen: http_listen?,
+        members,
+        limits: if tls.is_none() {
+            limits.plaintext()
+        } else {
+            limits
+        },
+        tls,
+        quiet_from_tablets,
+        log,
+    })
 }
 
-fn check_cluster(text: String) -> Result<String, String> {
+fn count(section: &mut Section<'_>, key: &str, usual: usize) -> usize {
+    let number = section.number(key, 1..=u64::MAX, "a whole number above zero");
+    number.map_or(usual, |it| it.try_into().unwrap_or(usize::MAX))
+}
+
+fn cluster_name(text: &str) -> Result<String, String> {
     let good = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '-';
     if text.is_empty() || text.len() > 32 || !text.chars().all(good) {
         return Err("use 1 to 32 characters a-z, 0-9 and -".to_owned());
     }
-    Ok(text)
+    Ok(text.to_owned())
 }
 
-fn check_path(text: String) -> Result<PathBuf, String> {
-    let path = PathBuf::from(text);
-    if path.is_absolute() {
-        return Ok(path);
+fn members(root: &mut Section<'_>) -> BTreeMap<u64, String> {
+    let mut members = BTreeMap::new();
+    let Some(mut section) = root.require("members").section("members") else {
+        return members;
+    };
+    let keys = section.keys();
+    if !(1..=MEMBERS_MAX).contains(&keys.len()) {
+        root.wrong(
+            "members",
+            format!("list 1 to {MEMBERS_MAX} members, not {}", keys.len()),
+        );
     }
-    Err("use an absolute path, as in /var/lib/vitrail/coordinator".to_owned())
-}
-
-fn check_format(text: String) -> Result<LogFormat, String> {
-    match text.as_str() {
-        "text" => Ok(LogFormat::Text),
-        "json" => Ok(LogFormat::Json),
-        _ => Err(format!("'{text}' is not known: use \"text\" or \"json\"")),
-    }
-}
-
-fn check_filter(text: String) -> Result<String, String> {
-    match text.parse::<tracing_subscriber::EnvFilter>() {
-        Ok(_) => Ok(text),
-        Err(error) => Err(format!("'{text}' is not a filter: {error}")),
-    }
-}
-
-fn check_member_address(text: &str) -> Result<(), String> {
-    let parts = text.rsplit_once(':');
-    let good = parts.is_some_and(|(host, port)| {
-        !host.is_empty() && port.parse::<u16>().is_ok_and(|port| port > 0)
-    });
-    if good {
-        return Ok(());
-    }
-    Err(format!("'{text}' is not host:port"))
-}
-
-/// One section of the file. Keys that are never read are reported as unknown.
-struct Section {
-    name: String,
-    table: Table,
-    mistakes: Vec<String>,
-}
-
-impl Section {
-    fn new(name: &str, table: Table) -> Self {
-        Self {
-            name: name.to_owned(),
-            table,
-            mistakes: Vec::new(),
-        }
-    }
-
-    fn mistake(&mut self, key: &str, what: &str) {
-        let dot = if self.name.is_empty() { "" } else { "." };
-        self.mistakes
-            .push(format!("{}{dot}{key}: {what}", self.name));
-    }
-
-    fn positive(&mut self, key: &str) -> Option<usize> {
-        let number = self.table.remove(key)?.as_integer().filter(|it| *it > 0);
-        if number.is_none() {
-            self.mistake(key, "it must be a positive integer");
-        }
-        number.map(|it| usize::try_from(it).unwrap_or(usize::MAX))
-    }
-
-    fn section(&mut self, key: &str) -> Section {
-        let table = match self.table.remove(key) {
-            None => Table::new(),
-            Some(Value::Table(table)) => table,
-            Some(_) => {
-                self.mistake(key, &format!("write it as a section, [{key}]"));
-                Table::new()
-            }
-        };
-        Section::new(key, table)
-    }
-
-    fn optional_text(&mut self, key: &str) -> Option<String> {
-        match self.table.remove(key) {
-            None => None,
-            Some(Value::String(text)) => Some(text),
-            Some(_) => {
-                self.mistake(key, "it must be a string, in quotes");
-                None
-            }
-        }
-    }
-
-    fn text(&mut self, key: &str) -> Option<String> {
-        if !self.table.contains_key(key) {
-            self.mistake(key, "it is missing");
-        }
-        self.optional_text(key)
-    }
-
-    fn check<T>(
-        &mut self,
-        key: &str,
-        text: Option<String>,
-        check: impl Fn(String) -> Result<T, String>,
-    ) -> Option<T> {
-        match check(text?) {
-            Ok(value) => Some(value),
-            Err(what) => {
-                self.mistake(key, &what);
-                None
-            }
-        }
-    }
-
-    fn address(&mut self, key: &str) -> Option<SocketAddr> {
-        let text = self.text(key);
-        self.check(key, text, |text| {
-            text.parse()
-                .map_err(|_| format!("'{text}' is not address:port, as in 127.0.0.1:15100"))
-        })
-    }
-
-    fn member_id(&mut self) -> Option<u64> {
-        match self.table.remove("member_id") {
-            Some(Value::Integer(id)) if id > 0 => u64::try_from(id).ok(),
-            Some(_) => {
-                self.mistake("member_id", "it must be a positive integer");
-                None
-            }
-            None => {
-                self.mistake("member_id", "it is missing");
-                None
-            }
-        }
-    }
-
-    fn members(&mut self) -> BTreeMap<u64, String> {
-        let mut section = self.section("members");
-        let mut members: BTreeMap<u64, String> = BTreeMap::new();
-        for (key, value) in std::mem::take(&mut section.table) {
+    for key in keys {
+        let member = section.optional(key, |address| {
             let id = key.parse::<u64>().ok().filter(|id| *id > 0);
-            let (Some(id), Value::String(address)) = (id, value) else {
-                section.mistake(&key, "write a member as 1 = \"host:port\"");
-                continue;
-            };
-            if let Err(what) = check_member_address(&address) {
-                section.mistake(&key, &what);
+            let id = id.ok_or("write a member as 1 = \"host:port\"")?;
+            address.parse::<Endpoint>()?;
+            if members.values().any(|other| other == address) {
+                return Err(format!("{address} is the address of another member too"));
             }
-            if members.values().any(|other| *other == address) {
-                section.mistake(
-                    &key,
-                    &format!("{address} is the address of another member too"),
-                );
-            }
-            members.insert(id, address);
-        }
-        let count = members.len();
-        if section.mistakes.is_empty() && !(1..=MEMBERS_MAX).contains(&count) {
-            let what = format!("list 1 to {MEMBERS_MAX} members, not {count}");
-            self.mistake("members", &what);
-        }
-        self.mistakes.append(&mut section.mistakes);
-        members
+            Ok((id, address.to_owned()))
+        });
+        members.extend(member);
     }
-
-    /// Returns all errors, including one for each key that was never read.
-    fn finish(mut self) -> Vec<String> {
-        let unknown: Vec<String> = self.table.keys().cloned().collect();
-        for key in unknown {
-            self.mistake(&key, "this key is not known");
-        }
-        self.mistakes
-    }
+    members
 }
 
 #[cfg(test)]
@@ -338,26 +150,30 @@ plaintext = true
 3 = "db.example:15120"
 "#;
 
+    fn parse(text: &str) -> Result<Config, Vec<String>> {
+        config::parse("a.toml".as_ref(), text, resolve).map_err(|it| it.0)
+    }
+
     #[test]
     fn a_valid_configuration_is_parsed() {
-        let config = Config::parse(GOOD).unwrap();
+        let config = parse(GOOD).unwrap();
         assert_eq!(config.members.len(), 3);
-        assert_eq!(config.log_filter, "info");
+        assert_eq!(config.log.filter, "info");
         let json = format!("{GOOD}\n[log]\nformat = \"json\"\n");
-        assert_eq!(Config::parse(&json).unwrap().log_format, LogFormat::Json);
+        assert!(parse(&json).unwrap().log.is_json);
     }
 
     #[test]
     fn configuration_errors_name_the_key_and_the_problem() {
         let cases = [
-            ("cluster = \"demo\"", "", "cluster: it is missing"),
+            ("cluster = \"demo\"", "", "cluster: is missing"),
             ("\"demo\"", "\"De mo\"", "cluster: use 1 to 32"),
-            ("\"demo\"", "7", "cluster: it must be a string"),
+            ("\"demo\"", "7", "cluster: must be a string"),
             ("member_id = 1", "member_id = 9", "member 9 is not listed"),
-            ("member_id = 1", "member_id = -1", "member_id: it must be"),
-            ("\"/var", "\"var", "data_dir: use an absolute path"),
+            ("member_id = 1", "member_id = -1", "member_id: must be"),
+            ("\"/var", "\"var", "data_dir: 'var/lib"),
             ("15101", "x", "http_listen: '127.0.0.1:x' is not"),
-            ("15101", "15100", "http_listen: it is the same"),
+            ("15101", "15100", "http_listen: is the same"),
             (
                 "3 = \"db",
                 "8 = \"c:1\"\n7 = \"d:1\"\n6 = \"e:1\"\n5 = \"f:1\"\n4 = \"g:1\"\n3 = \"db",
@@ -366,8 +182,12 @@ plaintext = true
             ("db.example:15120", "db.example", "members.3: 'db.example'"),
             ("db.example:15120", "127.0.0.1:15110", "another member too"),
             ("3 = \"db", "x = \"db", "members.x: write a member as"),
-            ("[members]", "colour = 1\n[members]", "colour: this key"),
-            ("[members]", "log = 1\n[members]", "log: write it as"),
+            (
+                "[members]",
+                "colour = 1\n[members]",
+                "colour: is not a known",
+            ),
+            ("[members]", "log = 1\n[members]", "log: must be a section"),
             (
                 "[members]",
                 "[log]\nformat = \"x\"\n[members]",
@@ -376,17 +196,17 @@ plaintext = true
             (
                 "[members]",
                 "[log]\nlevel = \"x\"\n[members]",
-                "log.level: this key",
+                "log.level: is not a known",
             ),
             (
                 "[members]",
                 "[log]\nfilter = \"a=b=c\"\n[members]",
                 "log.filter",
             ),
-            ("cluster =", "cluster", "TOML parse error"),
+            ("cluster =", "cluster", "is not TOML: line 2"),
         ];
         for (from, to, expected) in cases {
-            let mistakes = Config::parse(&GOOD.replace(from, to)).unwrap_err();
+            let mistakes = parse(&GOOD.replace(from, to)).unwrap_err();
             let found = mistakes.iter().any(|mistake| mistake.contains(expected));
             assert!(found, "{expected}: {mistakes:?}");
         }
@@ -395,41 +215,45 @@ plaintext = true
     #[test]
     fn insecure_settings_are_refused() {
         let cases = [
-            ("plaintext = true", "", "tls: set certificate, key and ca"),
+            (
+                "plaintext = true",
+                "",
+                "[tls] is missing: set certificate, key and ca",
+            ),
             (
                 "listen = \"127.0.0.1:15100\"",
                 "listen = \"10.0.0.1:15100\"",
-                "listen: 10.0.0.1:15100 is not a loopback address",
+                "listen: 10.0.0.1:15100 is not on loopback",
             ),
             (
                 "http_listen = \"127.0.0.1",
                 "http_listen = \"0.0.0.0",
-                "http_listen: 0.0.0.0:15101 is not a loopback address",
+                "http_listen: 0.0.0.0:15101 is not on loopback",
             ),
-            ("plaintext = true", "plaintext = 1", "plaintext: it must be"),
+            ("plaintext = true", "plaintext = 1", "plaintext: must be"),
             (
                 "[members]",
                 "[tls]\ncertificate = \"/a\"\nkey = \"/b\"\nca = \"/c\"\n[members]",
-                "plaintext: it conflicts with [tls]",
+                "both [tls] and plaintext",
             ),
             (
                 "[members]",
                 "[tls]\ncertificate = \"a\"\n[members]",
-                "tls.certificate: use an absolute path",
+                "tls.certificate: 'a' is not an absolute path",
             ),
             (
                 "[members]",
                 "[tls]\nkey = \"/a\"\n[members]",
-                "tls.ca: it is missing",
+                "tls.ca: is missing",
             ),
             (
                 "[members]",
                 "[limits]\nconnections = 0\n[members]",
-                "limits.connections: it must be",
+                "limits.connections: must be",
             ),
         ];
         for (from, to, expected) in cases {
-            let mistakes = Config::parse(&GOOD.replace(from, to)).unwrap_err();
+            let mistakes = parse(&GOOD.replace(from, to)).unwrap_err();
             let found = mistakes.iter().any(|mistake| mistake.contains(expected));
             assert!(found, "{expected}: {mistakes:?}");
         }
@@ -440,16 +264,16 @@ plaintext = true
         let tls =
             "[limits]\nconnections = 7\n[tls]\ncertificate = \"/a\"\nkey = \"/b\"\nca = \"/c\"";
         let text = GOOD.replace("plaintext = true", tls);
-        let config = Config::parse(&text.replace("127.0.0.1:15101", "10.0.0.1:15101")).unwrap();
+        let config = parse(&text.replace("127.0.0.1:15101", "10.0.0.1:15101")).unwrap();
         let files = config.tls.unwrap();
         assert_eq!(files.ca, Path::new("/c"));
         assert_eq!(config.limits.connections, 7);
-        assert_eq!(Config::parse(GOOD).unwrap().tls, None);
+        assert_eq!(parse(GOOD).unwrap().tls, None);
     }
 
     #[test]
     fn all_mistakes_are_reported_at_once() {
-        let mistakes = Config::parse("listen = 1\nfoo = 2\n").unwrap_err();
+        let mistakes = parse("listen = 1\nfoo = 2\n").unwrap_err();
         assert_eq!(mistakes.len(), 8, "{mistakes:?}");
     }
 }

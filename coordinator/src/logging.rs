@@ -1,33 +1,8 @@
-//! Structured logs on standard output, as text or JSON. They include the Raft library's log lines.
+//! Forwards the Raft library's log lines to ours.
 
 use std::fmt::{self, Write};
 
-use anyhow::Context;
 use slog::{Drain, KV, Level, Logger, Never, OwnedKVList, Record};
-use tracing_subscriber::{EnvFilter, fmt::writer::MakeWriterExt as _};
-use vt_proto::log_tail::LogTail;
-
-use crate::config::{Config, LogFormat};
-
-/// The most recent log lines.
-pub static TAIL: LogTail = LogTail::new();
-
-/// Sets up logging for the whole process. Call it only once.
-pub fn start(config: &Config) -> anyhow::Result<()> {
-    let filter: EnvFilter = config
-        .log_filter
-        .parse()
-        .context("the log filter cannot be read")?;
-    let builder = tracing_subscriber::fmt()
-        .with_env_filter(filter)
-        .with_writer(std::io::stdout.and(|| &TAIL))
-        .with_ansi(false);
-    let started = match config.log_format {
-        LogFormat::Text => builder.try_init(),
-        LogFormat::Json => builder.json().flatten_event(true).try_init(),
-    };
-    started.map_err(|error| anyhow::anyhow!("logging cannot be started: {error}"))
-}
 
 /// A slog logger that forwards the Raft library's lines to `tracing`.
 pub fn raft_logger() -> Logger {

@@ -20,7 +20,7 @@ use tokio::{
 };
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
-use vt_coordinator::{app::App, config::Config, logging, node::Handle, panics, restore};
+use vt_coordinator::{app::App, config::Config, node::Handle, panics, restore};
 use vt_coordinator_core::log::format;
 
 #[global_allocator]
@@ -117,7 +117,7 @@ fn main() -> ExitCode {
 }
 
 fn run(config: Config) -> anyhow::Result<()> {
-    logging::start(&config)?;
+    vt_process::logging::start(&config.log)?;
     // One core is left for the raft thread.
     let cores = std::thread::available_parallelism().map_or(1, usize::from);
     let runtime = tokio::runtime::Builder::new_multi_thread()

@@ -113,7 +113,7 @@ fn registered<M: Metric + Clone + Default>(registry: &mut Registry, name: &str, 
 impl Default for Metrics {
     fn default() -> Self {
         let mut root = Registry::default();
-        vt_process::register(&mut root);
+        vt_process::metrics::register(&mut root);
         let registry = root.sub_registry_with_prefix("vt_coordinator");
         let mut counter = |name, help| registered(registry, name, help);
         let proposals = counter("proposals", "Commands proposed to raft by this member");

@@ -18,11 +18,7 @@ use tokio::{
 use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::sync::{CancellationToken, DropGuard};
 use tonic::{Code, Status, Streaming, transport::Channel};
-use vt_coordinator::{
-    app::App,
-    config::{Config, LogFormat},
-    node::Handle,
-};
+use vt_coordinator::{app::App, config::Config, node::Handle};
 use vt_kit::{eventually, eventually_ok};
 use vt_proto::{
     convert::read_update,
@@ -71,8 +67,7 @@ impl Group {
                 tls: None,
                 limits: Limits::default().plaintext(),
                 quiet_from_tablets: vt_coordinator_core::QUIET_FROM_TABLETS,
-                log_format: LogFormat::Text,
-                log_filter: "info".to_owned(),
+                log: Default::default(),
             };
             let app = App::start(config).await.unwrap();
             members.insert(*id, (address.clone(), app.handle.clone()));

@@ -23,12 +23,7 @@ use tonic::{
     codegen::Service,
     transport::{Channel, Endpoint},
 };
-use vt_coordinator::{
-    api::roles,
-    app::App,
-    config::{Config, LogFormat},
-    node::Handle,
-};
+use vt_coordinator::{api::roles, app::App, config::Config, node::Handle};
 use vt_proto::wire::{self, admin_client::AdminClient, routing_client::RoutingClient};
 use vt_tls::{dial::connect, files::TlsFiles, listen::Limits, role::Role};
 
@@ -76,8 +71,7 @@ impl Group {
                 tls: Some(certify(&ca, id, &directory, &[&ca])),
                 limits: Limits::default(),
                 quiet_from_tablets: vt_coordinator_core::QUIET_FROM_TABLETS,
-                log_format: LogFormat::Text,
-                log_filter: "info".to_owned(),
+                log: Default::default(),
             };
             let app = App::start(config).await.unwrap();
             members.insert(id, (ports[position], app.handle.clone()));

@@ -211,16 +211,6 @@ fn without_zeros(bound: &[u8]) -> &[u8] {
     &bound[..length.map_or(0, |last| last + 1)]
 }
 
-fn unhex(text: &str) -> Option<Vec<u8>> {
-    if !text.len().is_multiple_of(2) || text.len() > 2 * BOUNDARY_LENGTH_MAX || !text.is_ascii() {
-        return None;
-    }
-    (0..text.len())
-        .step_by(2)
-        .map(|i| u8::from_str_radix(&text[i..i + 2], 16).ok())
-        .collect()
-}
-
 impl fmt::Display for KeyRange {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.pad(&format!("{}-{}", hex(&self.from), hex(&self.to)))
@@ -239,7 +229,9 @@ impl FromStr for KeyRange {
             .split_once('-')
             .ok_or_else(|| refuse("write from-to in hexadecimal, as in 40-80"))?;
         let parse = |part| {
-            unhex(part).ok_or_else(|| refuse("bounds are up to 8 bytes in hexadecimal, as in 80"))
+            crate::unhex(part)
+                .filter(|it| it.len() <= BOUNDARY_LENGTH_MAX)
+                .ok_or_else(|| refuse("bounds are up to 8 bytes in hexadecimal, as in 80"))
         };
         let (from, to) = (parse(from)?, parse(to)?);
         if !to.is_empty() && from >= to {

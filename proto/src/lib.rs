@@ -63,7 +63,13 @@ pub mod wire {
 }
 
 fn hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|b| format!("{b:02x}")).collect()
+    data_encoding::HEXLOWER.encode(bytes)
+}
+
+fn unhex(digits: &str) -> Option<Vec<u8>> {
+    data_encoding::HEXLOWER_PERMISSIVE
+        .decode(digits.as_bytes())
+        .ok()
 }
 
 /// The value of the flags that only release 0.4.0 still reads. It takes a peer without one for an older release: its

@@ -19,16 +19,8 @@ pub fn part(bytes: &[u8]) -> String {
 /// The inverse of [`part`]. Text that is not valid hex is taken literally.
 #[must_use]
 pub fn bytes(text: &str) -> Vec<u8> {
-    let digits = text.strip_prefix("0x").filter(|it| it.len() % 2 == 0);
-    let pair = |at: usize| digits.and_then(|it| it.get(at..at + 2));
-    let read = (0..digits.map_or(0, str::len)).step_by(2);
-    let read: Option<Vec<u8>> = read
-        .map(|at| u8::from_str_radix(pair(at)?, 16).ok())
-        .collect();
-    match digits {
-        Some(_) => read.unwrap_or_else(|| text.as_bytes().to_vec()),
-        None => text.as_bytes().to_vec(),
-    }
+    let read = text.strip_prefix("0x").and_then(crate::unhex);
+    read.unwrap_or_else(|| text.as_bytes().to_vec())
 }
 
 /// Prints `order-17`, or `order-17,b1,2` if the XID has a branch qualifier or a non-default format id.

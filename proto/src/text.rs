@@ -50,24 +50,6 @@ pub fn line_of(text: &str, offset: usize) -> usize {
         .count()
 }
 
-/// Appends the key's line number to an error of the form `section.key: message`, if a simple search finds it in `toml`.
-pub fn with_line(mistake: &str, toml: &str) -> String {
-    let wanted = mistake.split(':').next().unwrap_or_default();
-    let mut section = String::new();
-    let is_it = |line: &str| {
-        if let Some((name, _)) = line.strip_prefix('[').and_then(|it| it.split_once(']')) {
-            section = format!("{name}.");
-            return name == wanted;
-        }
-        let key = line.split_once('=').map(|(key, _)| key.trim());
-        key.is_some() && wanted.strip_prefix(&section) == key
-    };
-    match toml.lines().map(str::trim).position(is_it) {
-        Some(index) => format!("{mistake} (line {})", index + 1),
-        None => mistake.to_owned(),
-    }
-}
-
 /// Formats a duration in ms, s, min or h.
 pub fn duration_text(milliseconds: u64) -> String {
     match milliseconds {
@@ -141,18 +123,5 @@ mod tests {
                 ("client", "e", "it's=")
             ]
         );
-    }
-
-    #[test]
-    fn a_toml_error_gets_the_line_number_of_the_setting_it_names() {
-        let toml = "port = 1\n# kind = 1\n[mysqld]\n  port=\"a\"\n[extra]\n";
-        for (mistake, line) in [
-            ("port: no", " (line 1)"),
-            ("mysqld.port: no", " (line 4)"),
-            ("extra: no", " (line 5)"),
-            ("kind: is missing", ""),
-        ] {
-            assert_eq!(with_line(mistake, toml), format!("{mistake}{line}"));
-        }
     }
 }

@@ -104,6 +104,20 @@ pub struct Endpoint {
     pub port: u16,
 }
 
+impl std::str::FromStr for Endpoint {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        let parts = text
+            .rsplit_once(':')
+            .map(|(host, port)| (host.to_owned(), port.parse()));
+        match parts {
+            Some((host, Ok(port @ 1..))) if !host.is_empty() => Ok(Self { host, port }),
+            _ => Err(format!("'{text}' is not host:port")),
+        }
+    }
+}
+
 /// One mysqld under one agent.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Tablet {

@@ -122,12 +122,8 @@ impl Parser<'_> {
             return Ok(string_value(text, self.options).into_owned());
         }
         let digits = text[2..].strip_suffix(b"'").unwrap_or(&text[2..]);
-        let byte = |pair| u8::from_str_radix(std::str::from_utf8(pair).ok()?, 16).ok();
-        digits
-            .rchunks(2)
-            .rev()
-            .map(byte)
-            .collect::<Option<_>>()
+        let leading_zero = &b"0"[..digits.len() % 2];
+        vt_sql::value::unhex(&[leading_zero, digits].concat())
             .ok_or(Refusal::Syntax(item.span.start))
     }
 

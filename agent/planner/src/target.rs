@@ -106,12 +106,7 @@ fn in_brackets(text: &str) -> Option<ShardTarget> {
 }
 
 fn id(text: &str) -> Option<KeyspaceId> {
-    let digits = text.as_bytes().chunks(2);
-    let byte = |pair: &[u8]| {
-        let pair = std::str::from_utf8(pair).ok()?;
-        let is_hex = pair.len() == 2 && pair.bytes().all(|it| it.is_ascii_hexdigit());
-        u8::from_str_radix(pair, 16).ok().filter(|_| is_hex)
-    };
-    let bytes: Option<Vec<u8>> = digits.map(byte).collect();
-    Some(KeyspaceId::from(bytes?.as_slice()))
+    Some(KeyspaceId::from(
+        &vt_sql::value::unhex(text.as_bytes())?[..],
+    ))
 }

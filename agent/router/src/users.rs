@@ -62,7 +62,7 @@ pub enum UsersError {
 #[serde(deny_unknown_fields)]
 struct UsersFile {
     #[serde(default)]
-    user: Vec<UserEntry>,
+    user: Vec<toml::Spanned<UserEntry>>,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -101,10 +101,9 @@ pub fn parse(text: &str, path: &str) -> Result<Vec<FileUser>, UsersError> {
     })?;
     let mut problems: Vec<String> = Vec::new();
     let mut users: Vec<FileUser> = Vec::new();
-    let mut lines = (1..)
-        .zip(text.lines())
-        .filter(|(_, line)| line.trim().starts_with("[[user]]"));
     for entry in file.user {
+        let line = vt_proto::text::line_of(text, entry.span().start);
+        let entry = entry.into_inner();
         let known = problems.len();
         if let Err(error) = entry.name.parse::<UserName>() {
             problems.push(error.to_string());
@@ -126,10 +125,8 @@ pub fn parse(text: &str, path: &str) -> Result<Vec<FileUser>, UsersError> {
                 entry.name
             ));
         }
-        if let Some((line, _)) = lines.next() {
-            problems[known..]
-                .iter_mut()
-                .for_each(|it| *it += &format!(" (line {line})"));
+        for problem in &mut problems[known..] {
+            *problem += &format!(" (line {line})");
         }
         if let (Some(native_hash), Some(sha2_hash)) = (native_hash, sha2_hash) {
             users.push(FileUser {
@@ -169,22 +166,13 @@ pub fn render(users: &[FileUser]) -> Result<String, toml::ser::Error> {
             native: hex(&user.native_hash),
             sha2: hex(&user.sha2_hash),
         })
+        .map(|it| toml::Spanned::new(0..0, it))
         .collect();
     toml::to_string(&UsersFile { user })
 }
 
 fn from_hex<const N: usize>(text: &str) -> Option<[u8; N]> {
-    let text = text.as_bytes();
-    if text.len() != 2 * N {
-        return None;
-    }
-    let mut bytes = [0; N];
-    for (byte, pair) in bytes.iter_mut().zip(text.as_chunks::<2>().0) {
-        let high = char::from(pair[0]).to_digit(16)?;
-        let low = char::from(pair[1]).to_digit(16)?;
-        *byte = (high << 4 | low) as u8;
-    }
-    Some(bytes)
+    vt_sql::value::unhex(text.as_bytes())?.try_into().ok()
 }
 
 /// The rights that a query needs.

@@ -299,13 +299,12 @@ pub fn string(charset: &str, bytes: &[u8]) -> String {
 }
 
 pub fn hex(bytes: &[u8]) -> String {
-    let digit = |half: u8| char::from(b"0123456789abcdef"[usize::from(half)]);
-    let mut text = String::with_capacity(2 * bytes.len());
-    for byte in bytes {
-        text.push(digit(byte >> 4));
-        text.push(digit(byte & 15));
-    }
-    text
+    data_encoding::HEXLOWER.encode(bytes)
+}
+
+/// The inverse of [`hex`], for digits in either case.
+pub fn unhex(digits: &[u8]) -> Option<Vec<u8>> {
+    data_encoding::HEXLOWER_PERMISSIVE.decode(digits).ok()
 }
 
 pub fn is_null(literal: &[u8]) -> bool {

@@ -2,7 +2,7 @@
 
 use vt_router::{AuditSettings, net::proxy::Network};
 
-use super::section::Section;
+use vt_process::config::Section;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct AuditConfig {
@@ -12,7 +12,7 @@ pub struct AuditConfig {
 }
 
 impl AuditConfig {
-    pub(super) fn resolve(section: &mut Section) -> Self {
+    pub(super) fn resolve(section: &mut Section<'_>) -> Self {
         let is_on = section.flag("audit_log");
         let users = section.list("audit_users", |name| {
             if name.is_empty() {
@@ -57,10 +57,9 @@ mod tests {
                 "proxy_protocol_from: 'lb1' is not",
             ),
         ] {
-            let mut section = Section::new("a.toml".as_ref(), "router", text.parse().unwrap());
-            let mut errors = Vec::new();
-            AuditConfig::resolve(&mut section);
-            section.finish(&mut errors);
+            let resolve = |mut it: Section<'_>| Some(AuditConfig::resolve(&mut it));
+            let read = vt_process::config::parse("a.toml".as_ref(), text, resolve);
+            let errors = read.err().map(|it| it.0).unwrap_or_default();
             assert_eq!(errors.is_empty(), words.is_empty(), "{errors:?}");
             assert!(errors.concat().contains(words), "{errors:?}");
         }

@@ -8,9 +8,10 @@ use std::{
 
 use arc_swap::ArcSwap;
 use vt_client::Secret;
+use vt_process::config::{self, Section};
 use vt_proto::user::{server_password, stream_password};
 
-use super::{check_secret_permissions, read_table, section::Section};
+use super::check_secret_permissions;
 
 /// The longest password that CHANGE REPLICATION SOURCE TO accepts.
 const REPLICATION_PASSWORD_LENGTH_MAX: usize = 32;
@@ -52,8 +53,11 @@ impl PasswordFile {
     pub fn load(path: &Path, has_tablet: bool) -> Result<Self, Vec<String>> {
         check_secret_permissions(path)
             .map_err(|error| vec![format!("credentials_file {error}")])?;
-        let mut root = Section::new(path, "", read_table(path).map_err(|error| vec![error])?);
-        let (mut errors, mut has_surplus) = (Vec::new(), false);
+        config::load(path, |root| Some(Self::resolve(root, has_tablet))).map_err(|it| it.0)
+    }
+
+    fn resolve(mut root: Section<'_>, has_tablet: bool) -> Self {
+        let mut has_surplus = false;
         let [admin, replication, app] = ["admin", "replication", "app"].map(|name| {
             let is_needed = has_tablet || name == "app";
             let Some(mut section) = root.section(name) else {
@@ -62,10 +66,9 @@ impl PasswordFile {
                 }
                 return Password::default();
             };
-            let check = |text| checked(name, text, is_needed);
+            let check = |text: &str| checked(name, text, is_needed);
             let used = section.required("password", check).unwrap_or_default();
-            let second = section.optional_as("second_password", check);
-            section.finish(&mut errors);
+            let second = section.optional("second_password", check);
             if !is_needed {
                 has_surplus |= used != UNUSED || second.is_some();
                 return Password::default();
@@ -73,16 +76,11 @@ impl PasswordFile {
             let second = second.filter(|it| *it != used);
             Password { used, second }
         });
-        root.finish(&mut errors);
-        if errors.is_empty() {
-            Ok(Self {
-                admin,
-                replication,
-                app,
-                has_surplus,
-            })
-        } else {
-            Err(errors)
+        Self {
+            admin,
+            replication,
+            app,
+            has_surplus,
         }
     }
 
@@ -113,7 +111,7 @@ impl PasswordFile {
     }
 }
 
-fn checked(name: &str, text: String, is_needed: bool) -> Result<String, String> {
+fn checked(name: &str, text: &str, is_needed: bool) -> Result<String, String> {
     if text.is_empty() {
         return Err("it is empty".to_owned());
     }
@@ -128,7 +126,7 @@ fn checked(name: &str, text: String, is_needed: bool) -> Result<String, String> 
             text.len()
         ));
     }
-    Ok(text)
+    Ok(text.to_owned())
 }
 
 /// The passwords with which this host currently logs in. Clones of this struct all see changes to the file.

@@ -3,7 +3,7 @@
 
 use std::{num::NonZeroU32, time::Duration};
 
-use super::section::Section;
+use vt_process::config::Section;
 
 /// The router's limits and timeouts that an operator can configure.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -30,7 +30,7 @@ pub struct RouterLimits {
 }
 
 impl RouterLimits {
-    pub(super) fn resolve(section: &mut Section) -> Self {
+    pub(super) fn resolve(section: &mut Section<'_>) -> Self {
         Self {
             threads: section.positive("threads"),
             clients_max: section.positive("clients_max"),

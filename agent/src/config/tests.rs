@@ -67,7 +67,7 @@ fn a_complete_configuration_file_loads_and_omitted_settings_get_defaults() {
     );
     assert_eq!(tracing.one_of, NonZeroU32::new(1_000));
     assert!(tracing.tell_server);
-    assert_eq!(config.log.format, LogFormat::Json);
+    assert!(config.log.is_json);
     assert_eq!(config.credentials.replication.expose(), "r");
     assert!(
         !format!("{config:?}").contains("\"r\""),
@@ -145,7 +145,7 @@ fn every_mistake_is_reported_with_file_and_key() {
     let text = loaded.unwrap_err().to_string();
     for expected in [
         "tablet.alias:",
-        "mysqld.port: 70000",
+        "mysqld.port: must be a port",
         "coordinators: 'h2'",
         "router.listen: 'here'",
         "router.statement_time_max_s: must be a whole number",
@@ -231,7 +231,7 @@ fn plaintext_is_allowed_only_on_loopback() {
         (
             "['127.0.0.1:15100'",
             "['localhost:1', 'h2:15110'",
-            "h2:15110 not on loopback",
+            "h2:15110 is not on loopback",
         ),
         (
             "'127.0.0.1:15201'",

@@ -98,7 +98,7 @@ impl Collector for MetricsCollector {
         let values = self.0.load();
         FIGURES.iter().try_for_each(|(variable, kind, name, help)| {
             let value = values.get(&variable.to_lowercase()).copied();
-            vt_process::encode_value(&mut encoder, (name, help), *kind, value)
+            vt_process::metrics::encode_value(&mut encoder, (name, help), *kind, value)
         })
     }
 }

@@ -10,11 +10,7 @@ use mysql_async::{Conn, OptsBuilder};
 use tempfile::TempDir;
 use tokio::task::JoinHandle;
 pub use vt_kit::PATIENCE;
-use vt_kit::eventually;
-use vt_kit::{
-    ports,
-    starts::{self, Started},
-};
+use vt_kit::{eventually, ports};
 use vt_proto::ids::TabletAlias;
 
 use super::{
@@ -53,7 +49,6 @@ impl TestTablet {
         let directory = tempfile::tempdir().unwrap();
         let layout = Layout::new(directory.path(), None);
         let binaries = Binaries::find(None).await.unwrap();
-        starts::record(Started::Server).unwrap();
         let settings = Settings {
             layout: layout.clone(),
             version: binaries.version,

@@ -17,7 +17,7 @@ use tokio::{
     task::spawn_blocking,
     time::timeout,
 };
-use vt_process::number_after;
+use vt_process::metrics::number_after;
 use vt_proto::{
     log_tail::BYTES_MAX,
     wire::{
@@ -30,7 +30,7 @@ use vt_tls::live::Live;
 
 use crate::{
     config::{Config, Secret},
-    guard, logging, metrics,
+    guard, metrics,
     mysqld::{Layout, lock_waits, my_cnf::include_text, safe_settings, table_sizes},
     row_check::RowChecker,
 };
@@ -218,7 +218,7 @@ impl Inspector {
 
     fn logs(&self) -> Vec<LogFile> {
         let own = [
-            ("agent.log", logging::TAIL.text()),
+            ("agent.log", vt_process::logging::TAIL.text()),
             ("metrics.txt", metrics::text(&self.registry).into_bytes()),
         ];
         let files = self.files.iter().map(|(name, path)| {

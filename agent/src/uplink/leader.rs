@@ -127,7 +127,7 @@ impl Rebuffs {
 
 fn named_leader(status: &Status) -> Option<Endpoint> {
     let text = status.metadata().get(LEADER_KEY)?.to_str().ok()?;
-    crate::config::parse_endpoint(text).ok()
+    text.parse().ok()
 }
 
 /// Waits until the coordinator has accepted a stream. `what` names it in the error.

@@ -20,7 +20,6 @@ use super::{
     write::{CONFLICTS_MAX, answer, write},
 };
 use crate::{
-    logging,
     metrics::Metrics,
     monitor::{CurrentFindings, Monitor},
     node::{Handle, NodeStatus},
@@ -307,7 +306,7 @@ impl wire::on_call_server::OnCall for OnCall {
         };
         let logs = if tablet.is_empty() {
             vec![
-                log("coordinator.log", logging::TAIL.text()),
+                log("coordinator.log", vt_process::logging::TAIL.text()),
                 log("metrics.txt", self.metrics.text().into_bytes()),
             ]
         } else {

@@ -19,7 +19,7 @@ use tokio::{
 use tokio_util::sync::CancellationToken;
 use vt_coordinator::{
     app::App,
-    config::{Config, LogFormat},
+    config::Config,
     node::{Handle, WriteError},
 };
 use vt_coordinator_core::log::command::{Change, Command, RecordValue};
@@ -59,8 +59,7 @@ fn config(id: u64, directory: &Path, grpc: &[SocketAddr], http: &[SocketAddr]) -
         tls: None,
         limits: Limits::default().plaintext(),
         quiet_from_tablets: vt_coordinator_core::QUIET_FROM_TABLETS,
-        log_format: LogFormat::Text,
-        log_filter: "info".to_owned(),
+        log: Default::default(),
     }
 }
 

@@ -23,6 +23,14 @@ const EARLIER_FORMATS: [&str; 3] = [
     "vitrail-topology-3",
 ];
 
+/// Reads an export in either form. As YAML, the JSON would have strings where the keys must be numbers.
+pub fn parse(text: &str) -> anyhow::Result<Topology> {
+    if vt_proto::text::unmarked(text).trim_start().starts_with('{') {
+        return Ok(serde_json::from_str(vt_proto::text::unmarked(text))?);
+    }
+    Ok(serde_saphyr::from_str(text)?)
+}
+
 /// All records of a cluster at one revision.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]

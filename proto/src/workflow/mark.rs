@@ -17,10 +17,10 @@ pub enum Mark {
     Alter {
         schema: String,
         statement: String,
-        /// The status variables for the statement's QUERY event. Releases before 0.4.0 neither write nor read them.
+        /// The status variables for the statement's QUERY event. The logs of release 0.3.0 lack them.
         status: Vec<u8>,
     },
-    /// Like `Alter`, in all shards of a replica set. `schema` is the first of them. Release 0.3.0 reads it as `Switch`.
+    /// Like `Alter`, in all shards of a replica set. `schema` is the first of them.
     AlterShards {
         schema: String,
         statement: String,

@@ -7,6 +7,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::str::FromStr;
 use std::time::Duration;
 
+use ipnet::IpNet;
 use tokio::time::timeout;
 use vt_wire::proxy::{LENGTH_MAX, parse};
 
@@ -17,23 +18,18 @@ const HEADER_TIME_MAX: Duration = Duration::from_secs(5);
 
 /// An address, or a range such as `10.1.0.0/16`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Network {
-    /// The first address, as IPv6. IPv4 addresses are mapped into IPv6.
-    first: u128,
-    mask: u128,
-}
-
-fn bits(address: IpAddr) -> u128 {
-    match address {
-        IpAddr::V4(address) => address.to_ipv6_mapped().to_bits(),
-        IpAddr::V6(address) => address.to_bits(),
-    }
-}
+pub struct Network(IpNet);
 
 impl Network {
+    /// An IPv4 address is the same as its mapping into IPv6.
     #[must_use]
     pub fn contains(&self, address: IpAddr) -> bool {
-        bits(address) & self.mask == self.first
+        match address.to_canonical() {
+            IpAddr::V4(four) if self.0.addr().is_ipv6() => {
+                self.0.contains(&IpAddr::V6(four.to_ipv6_mapped()))
+            }
+            address => self.0.contains(&address),
+        }
     }
 }
 
@@ -42,27 +38,19 @@ impl FromStr for Network {
 
     fn from_str(text: &str) -> Result<Self, String> {
         let wrong = || format!("'{text}' is not an IP address or a network such as 10.1.0.0/16");
-        let (address, prefix) = match text.split_once('/') {
-            Some((address, prefix)) => (address, Some(prefix.parse().map_err(|_| wrong())?)),
-            None => (text, None),
-        };
-        let address: IpAddr = address.parse().map_err(|_| wrong())?;
-        let width: u32 = if address.is_ipv4() { 32 } else { 128 };
-        let free = width
-            .checked_sub(prefix.unwrap_or(width))
-            .ok_or_else(wrong)?;
-        if free == width {
+        let one_host = |_| text.parse::<IpAddr>().map(IpNet::from);
+        let network = text.parse().or_else(one_host).map_err(|_| wrong())?;
+        if network.prefix_len() == 0 {
             return Err(format!(
                 "'{text}' would let every client claim any address: name only the load balancers"
             ));
         }
-        let (first, mask) = (bits(address), u128::MAX << free);
-        match first & !mask {
-            0 => Ok(Self { first, mask }),
-            _ => Err(format!(
+        if network != network.trunc() {
+            return Err(format!(
                 "'{text}' is not the first address of its network: leave out the prefix length to name one host"
-            )),
+            ));
         }
+        Ok(Self(network))
     }
 }
 

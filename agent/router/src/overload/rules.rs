@@ -77,7 +77,7 @@ fn decoded(mut text: &[u8]) -> Vec<u8> {
     let mut bytes = Vec::new();
     while let [first, rest @ ..] = text {
         let digits = rest.get(..2).filter(|_| *first == b'%');
-        let byte = digits.and_then(|it| u8::from_str_radix(str::from_utf8(it).ok()?, 16).ok());
+        let byte = digits.and_then(|it| vt_sql::value::unhex(it)?.pop());
         bytes.push(byte.unwrap_or(*first));
         text = &rest[if byte.is_some() { 2 } else { 0 }..];
     }

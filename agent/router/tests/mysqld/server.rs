@@ -1,4 +1,4 @@
-//! Test fixture: a real mysqld in its own directory, and an in-process router in front of one or two of them.
+//! Test fixture: a real mysqld that the tests pass on to each other, and an in-process router in front of one or two of them.
 
 use std::ops::Deref;
 use std::sync::Arc;
@@ -44,9 +44,12 @@ async fn make_account(admin: &mut Conn, user: &User) {
     admin.query_drop(sql).await.unwrap();
 }
 
-const NO_BINARY_LOG: &[&str] = &["--skip-log-bin"];
+/// As under an agent: otherwise an account for localhost would also match 127.0.0.1.
+const NO_NAMES: &str = "--skip-name-resolve";
+const NO_BINARY_LOG: &[&str] = &[NO_NAMES, "--skip-log-bin"];
 /// The mysqld options that a replication source and a replica need.
 const BINARY_LOG: &[&str] = &[
+    NO_NAMES,
     "--log-bin=binlog",
     "--gtid-mode=ON",
     "--enforce-gtid-consistency=ON",
@@ -54,18 +57,16 @@ const BINARY_LOG: &[&str] = &[
 
 impl Mysqld {
     pub async fn start() -> Self {
-        Self::start_with(NO_BINARY_LOG).await
+        Self::prepare(vt_kit::Mysqld::shared(NO_BINARY_LOG).await.unwrap()).await
     }
 
     /// Starts a server with a binary log, so that it can be a source or a replica.
     pub async fn start_logging() -> Self {
-        Self::start_with(BINARY_LOG).await
+        Self::prepare(vt_kit::Mysqld::start(BINARY_LOG).await.unwrap()).await
     }
 
-    async fn start_with(options: &[&str]) -> Self {
-        // As under an agent: otherwise an account for localhost would also match 127.0.0.1.
-        let options = [options, &["--skip-name-resolve"]].concat();
-        let server = Self(vt_kit::Mysqld::start(&options).await.unwrap());
+    async fn prepare(server: vt_kit::Mysqld) -> Self {
+        let server = Self(server);
         let mut admin = server.admin().await;
         for sql in [
             "SET sql_log_bin = 0",
@@ -168,26 +169,6 @@ impl Mysqld {
     /// Kills the server, as a crash would.
     pub fn kill(&mut self) {
         self.0.kill();
-    }
-
-    /// Stops the server with SIGSTOP, so that it hangs without resetting its connections.
-    pub fn freeze(&self) {
-        let pid = nix::unistd::Pid::from_raw(self.pid().try_into().unwrap());
-        nix::sys::signal::kill(pid, nix::sys::signal::Signal::SIGSTOP).unwrap();
-        // On a busy machine, other threads go on answering until one of them has taken the signal.
-        let is_running = |thread: std::fs::DirEntry| {
-            let status = std::fs::read_to_string(thread.path().join("status"));
-            status.is_ok_and(|it| !it.contains("State:\tT"))
-        };
-        let threads = || std::fs::read_dir(format!("/proc/{pid}/task")).unwrap();
-        let deadline = std::time::Instant::now() + std::time::Duration::from_secs(60);
-        while threads().flatten().any(is_running) {
-            assert!(
-                std::time::Instant::now() < deadline,
-                "mysqld has not stopped"
-            );
-            std::thread::sleep(std::time::Duration::from_millis(1));
-        }
     }
 
     /// Starts the server again after [`Self::kill`].

@@ -85,7 +85,7 @@ impl Compiler<'_> {
         if digits.is_empty() {
             return None;
         }
-        let id = bytes(digits);
+        let id = vt_sql::value::unhex(digits.as_bytes());
         if id.is_none() {
             let message = format!(
                 "could not decode the keyspace id for pin: `{digits}` is not hexadecimal, two digits a byte: {name}"
@@ -216,14 +216,4 @@ fn candidates(vindexes: &[TableVindex]) -> Vec<Candidate> {
     }
     candidates.sort_by_key(|candidate| (!candidate.is_unique, candidate.cost));
     candidates
-}
-
-fn bytes(digits: &str) -> Option<Vec<u8>> {
-    let digits = digits.as_bytes();
-    let value = |digit: u8| char::from(digit).to_digit(16);
-    let pairs = digits.chunks(2).map(|pair| match *pair {
-        [high, low] => Some((value(high)? << 4 | value(low)?) as u8),
-        _ => None,
-    });
-    pairs.collect()
 }

@@ -81,7 +81,9 @@ fn size(kind: u8, metadata: &mut PayloadReader<'_>) -> Result<Size, Malformed> {
         // VECTOR, JSON, BLOB and GEOMETRY
         242 | 245 | 252 | 255 => Size::Prefixed(byte()?.min(4)),
         STRING => match (byte()?, byte()?) {
-            (real, length) if real == ENUM.into() || real == SET.into() => Size::Fixed(length),
+            (real, length) if real == usize::from(ENUM) || real == usize::from(SET) => {
+                Size::Fixed(length)
+            }
             // For CHAR columns longer than 255 bytes, MySQL stores the two high bits of the length in the type byte.
             (real, length) => prefix(((real & 0x30) ^ 0x30) << 4 | length),
         },

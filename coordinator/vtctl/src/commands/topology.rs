@@ -116,7 +116,7 @@ fn read(file: &str) -> anyhow::Result<Topology> {
         EXPORT_MIB_MAX,
         "check the live topology instead, without a file",
     )?;
-    serde_saphyr::from_str(&text).map_err(|error| {
+    crate::topology::parse(&text).map_err(|error| {
         Failure::new(Kind::Usage, format!("{file}: {error}"))
             .next("use the format that `vtctl topology export` prints")
             .into()

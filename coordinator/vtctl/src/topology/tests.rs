@@ -240,3 +240,17 @@ fn every_kind_of_topology_record_appears_in_the_exported_document() {
     assert_eq!(topology.schema_changes[&7].status, "pending");
     assert_eq!(topology.coordinators[&3].standing, "leaving");
 }
+
+#[test]
+fn an_export_as_json_is_read_like_one_as_yaml() {
+    let mut topology = Topology::default();
+    topology.coordinators.insert(1, Coordinator::default());
+    let json = serde_json::to_string_pretty(&topology).unwrap();
+    for text in [
+        serde_saphyr::to_string(&topology).unwrap(),
+        format!("\u{feff}{json}"),
+        json,
+    ] {
+        assert_eq!(super::parse(&text).unwrap(), topology, "{text}");
+    }
+}

@@ -50,14 +50,8 @@ fn exact(value: &[u8], length: &[u8], collation: &[u8]) -> Vec<u8> {
         .split(|it| *it == b'\'')
         .nth(1)
         .unwrap_or_default();
-    let letter = |pair| {
-        u8::from_str_radix(std::str::from_utf8(pair).ok()?, 16)
-            .ok()
-            .map(char::from)
-    };
-    let collation: String = digits
-        .chunks(2)
-        .filter_map(letter)
+    let collation: String = (vt_sql::value::unhex(digits).into_iter().flatten())
+        .map(char::from)
         .filter(|it| it.is_ascii_alphanumeric() || *it == '_')
         .collect();
     let Some((charset, rest)) = collation

@@ -1,11 +1,12 @@
 //! Parses and evaluates `SELECT id, keyspace_id, shard FROM vindex WHERE id = 5`, Vitess's way to
 //! ask which shard has a row.
 
+use vt_sql::value::hex;
 use vt_sql::{
     LexOptions, string_value,
     syntax::{Literal, Modes, NodeId, NodeKind, Operator, Prefix, Tree, parse},
 };
-use vt_vschema::vindex::{Destination, KeyspaceId, Value, Vindex};
+use vt_vschema::vindex::{Destination, Value, Vindex};
 
 use crate::rows::Rows;
 use crate::sharding::refusal::Refusal;
@@ -127,10 +128,6 @@ impl Argument {
             Argument::Text(text) => Some(text.clone()),
         }
     }
-}
-
-fn hex(bytes: &[u8]) -> String {
-    KeyspaceId::from(bytes).to_string()
 }
 
 struct VindexQueryReader<'a> {

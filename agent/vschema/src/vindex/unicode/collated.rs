@@ -3,7 +3,7 @@
 //! such as `s`: `ß` equals `s` in one collation, and `ss` in another.
 //!
 //! `text_weights.tsv` replaces weights of `unicode_loose_*`. It must never change, because existing rows would then map to
-//! other shards. `tests/movement/text_weights.py` derives it from MySQL 9.7.4, and describes its lines.
+//! other shards. `tests/cluster/text_weights.py` derives it from MySQL 9.7.4, and describes its lines.
 
 use std::sync::LazyLock;
 

@@ -1,12 +1,49 @@
 //! Structured logging to standard output, as text or JSON. Secrets have a type that never prints its value.
 
-use std::{borrow::Cow, io, panic, process};
+use std::{borrow::Cow, io};
 
 use anyhow::Context;
 use tracing_subscriber::EnvFilter;
 use vt_proto::log_tail::LogTail;
 
-use crate::config::{LogConfig, LogFormat};
+use crate::config::Section;
+
+/// The section `[log]`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct LogConfig {
+    pub is_json: bool,
+    /// Which lines are written, as in `info` or `info,vt_coordinator=debug`.
+    pub filter: String,
+}
+
+impl Default for LogConfig {
+    fn default() -> Self {
+        Self {
+            is_json: false,
+            filter: "info".to_owned(),
+        }
+    }
+}
+
+impl LogConfig {
+    pub fn resolve(root: &mut Section<'_>) -> Self {
+        let (Some(mut section), usual) = (root.section("log"), Self::default()) else {
+            return Self::default();
+        };
+        let is_json = section.optional("format", |text| match text {
+            "text" | "json" => Ok(text == "json"),
+            _ => Err(format!("'{text}' is neither \"text\" nor \"json\"")),
+        });
+        let filter = section.optional("filter", |text| match text.parse::<EnvFilter>() {
+            Ok(_) => Ok(text.to_owned()),
+            Err(error) => Err(format!("'{text}' is not a filter: {error}")),
+        });
+        Self {
+            is_json: is_json.unwrap_or(usual.is_json),
+            filter: filter.unwrap_or(usual.filter),
+        }
+    }
+}
 
 /// Silences the log of `mysql_async`, unless the configured filter mentions that crate.
 const QUIET: &str = "mysql_async=off";
@@ -28,9 +65,10 @@ pub fn start(config: &LogConfig) -> anyhow::Result<()> {
         .with_env_filter(filter)
         .with_writer(|| Output)
         .with_ansi(false);
-    let started = match config.format {
-        LogFormat::Text => builder.try_init(),
-        LogFormat::Json => builder.json().flatten_event(true).try_init(),
+    let started = if config.is_json {
+        builder.json().flatten_event(true).try_init()
+    } else {
+        builder.try_init()
     };
     started.map_err(|error| anyhow::anyhow!("logging cannot be started: {error}"))
 }
@@ -68,16 +106,6 @@ fn one_line(event: &[u8]) -> Cow<'_, [u8]> {
     }
     line.push(b'\n');
     Cow::Owned(line)
-}
-
-/// Makes a panic in any thread or task print its message and abort the process, so that the agent never keeps running
-/// with one component dead.
-pub fn end_at_panics() {
-    let say = panic::take_hook();
-    panic::set_hook(Box::new(move |panic| {
-        say(panic);
-        process::abort();
-    }));
 }
 
 #[cfg(test)]
