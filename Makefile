@@ -37,8 +37,8 @@ check: ## formatting and lints
 	@cargo fmt --version >/dev/null && cargo clippy --version >/dev/null || rustup component add rustfmt clippy
 	cargo fmt --all --check
 	$(scripts)/lint-scripts
-	python3 -B -m unittest discover --quiet --start-directory tests/long
-	python3 -B -m unittest discover --quiet --start-directory tests/lives --top-level-directory tests
+	python3 -B -m unittest discover --quiet --start-directory tests/scripts/long
+	python3 -B -m unittest discover --quiet --start-directory tests/cluster/lives --top-level-directory tests
 	python3 -B tests/bench/test_tables.py --quiet
 	cargo clippy --workspace --all-targets --locked -- -D warnings
 
@@ -47,7 +47,7 @@ test: ## [T=name] [P=crate]: the quick tests, or some of them
 
 long: ## [SUITE=name|list] [MINUTES=60]: the long test suites
 	@$(scripts)/need python3=python3
-	@tests/long/run $(SUITE)
+	@tests/scripts/long/run $(SUITE)
 
 bench: ## [NAME=name|list]: a benchmark; it writes its table into the manual
 	$(scripts)/bench $(filter-out list,$(or $(NAME),router))

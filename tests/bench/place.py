@@ -2,6 +2,7 @@
 them; measures nothing."""
 
 import contextlib
+import functools
 import json
 import os
 import pathlib
@@ -9,9 +10,14 @@ import shutil
 import signal
 import socket
 import subprocess
+import sys
 import tempfile
 import time
 import tomllib
+
+sys.path.append(str(pathlib.Path(__file__).resolve().parents[1]))
+
+from kit import local
 
 HOST = "127.0.0.1"
 KEYSPACE = "bench"
@@ -135,29 +141,12 @@ def vtctl(folder, *arguments):
     return done.stdout
 
 
-def free_base_port():
-    """A base such that all ports of a local cluster lie below the range that the system gives out by itself."""
-    for base in range(16000, 31000, 500):
-        with contextlib.ExitStack() as holders, contextlib.suppress(OSError):
-            for offset in range(100, 340):
-                holder = holders.enter_context(socket.socket())
-                holder.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-                holder.bind((HOST, base + offset))
-            return base
-    raise RuntimeError("no free range of ports for a local cluster between 16000 and 31000")
-
-
 def cluster(place, keyspaces=(KEYSPACE,), size=()):
     """Starts a cluster with keyspaces on its first replica set; returns the ways to the primary of this, into the first keyspace: direct,
     and through our router beside it. `size` is said to `vtctl local up`."""
     folder = place.folder / "cluster"
     place.cleanups.append(lambda: os.environ.get("BENCH_KEEP") == "1" or vtctl(folder, "local", "down", "--purge"))
-    vtctl(folder, "local", "up", "--base-port", str(free_base_port()), *size)
-    if os.environ.get("VT_SHORT_PATH") == "off":
-        vtctl(folder, "local", "down")
-        for file in folder.glob("config/agent-*.toml"):
-            file.write_text(file.read_text().replace("[router]\n", "[router]\nshort_path_off = true\n"))
-        vtctl(folder, "local", "up")
+    local.start(functools.partial(vtctl, folder), folder, *size)
     for keyspace in keyspaces:
         vtctl(folder, "keyspace", "create", keyspace, "--replica-set", "main")
     tablets = json.loads(vtctl(folder, "tablet", "list", "-o", "json"))

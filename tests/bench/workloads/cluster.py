@@ -68,7 +68,7 @@ class Cluster:
             self.vtctl("local", "up")
         else:
             size = ("--coordinators=1", "--replica-sets=2", "--tablets=2")
-            self.vtctl("local", "up", f"--base-port={place.free_base_port()}", *size)
+            place.local.start(self.vtctl, self.local, *size)
         for name in REPLICA_SETS:
             self.vtctl("hold", name, "--for=24h", "--reason=only the primary has the benchmark's tables")
         if self.runs_old_programs():

@@ -1,5 +1,5 @@
 //! A standalone MySQL server for one test. It listens on loopback, `root` has no password, and it is killed when its
-//! handle is dropped.
+//! handle is dropped, unless it is shared.
 
 use std::{
     env,
@@ -7,17 +7,16 @@ use std::{
     hash::{DefaultHasher, Hash as _, Hasher as _},
     path::{Path, PathBuf},
     process::{Child, Command, Stdio},
+    sync::atomic::{AtomicBool, Ordering::Relaxed},
 };
 
 use anyhow::{Context as _, ensure};
 use mysql_async::{Conn, OptsBuilder};
 use tempfile::TempDir;
 
-use crate::{
-    cache::cache,
-    eventually, ports,
-    starts::{self, Started},
-};
+use crate::{eventually, faults, places::cache, ports};
+
+mod shared;
 
 /// A small server that starts quickly. A test's own options come later, and so override these.
 const OPTIONS: &[&str] = &[
@@ -36,11 +35,17 @@ const OPTIONS: &[&str] = &[
 const LOG_LINES: usize = 30;
 
 pub struct Mysqld {
-    process: Child,
+    /// None if an earlier test has started it.
+    process: Option<Child>,
+    pid: u32,
     options: Vec<String>,
     data: PathBuf,
     /// Holds the socket and the log, and the data directory unless the caller supplied one.
-    folder: TempDir,
+    folder: PathBuf,
+    /// Removes that folder.
+    temporary: Option<TempDir>,
+    /// Whether it goes on running for the next test.
+    is_shared: AtomicBool,
     pub port: u16,
 }
 
@@ -48,7 +53,13 @@ impl Mysqld {
     /// Starts an empty server with a `server_uuid` and a `server_id` of its own.
     pub async fn start(options: &[&str]) -> anyhow::Result<Self> {
         let folder = TempDir::with_prefix("vt-mysqld-")?;
-        let data = folder.path().join("data");
+        let mut server = Self::start_new(folder.path().to_owned(), options).await?;
+        server.temporary = Some(folder);
+        Ok(server)
+    }
+
+    async fn start_new(folder: PathBuf, options: &[&str]) -> anyhow::Result<Self> {
+        let data = folder.join("data");
         // mysqld accepts this option only with the value that it was initialised with.
         let is_fixed = |it: &&str| it.starts_with("--lower-case-table-names");
         copy_template(&data, options.iter().copied().find(is_fixed))?;
@@ -58,23 +69,28 @@ impl Mysqld {
     /// Starts a server on an existing data directory, which it leaves in place.
     pub async fn start_on(data: &Path, options: &[&str]) -> anyhow::Result<Self> {
         let folder = TempDir::with_prefix("vt-mysqld-")?;
-        Self::start_in(folder, data.to_owned(), options).await
+        let mut server = Self::start_in(folder.path().to_owned(), data.to_owned(), options).await?;
+        server.temporary = Some(folder);
+        Ok(server)
     }
 
-    async fn start_in(folder: TempDir, data: PathBuf, own: &[&str]) -> anyhow::Result<Self> {
-        starts::record(Started::Server)?;
+    async fn start_in(folder: PathBuf, data: PathBuf, own: &[&str]) -> anyhow::Result<Self> {
         let port = ports::address().port();
         let mut options = vec![format!("--port={port}"), format!("--server-id={port}")];
         for name in ["socket", "pid-file"] {
-            options.push(format!("--{name}={}", folder.path().join(name).display()));
+            options.push(format!("--{name}={}", folder.join(name).display()));
         }
         options.extend(own.iter().map(|it| (*it).to_owned()));
-        let process = command(&data, folder.path())?.args(&options).spawn();
+        let process = command(&data, &folder)?.args(&options).spawn();
+        let process = process.context("start mysqld")?;
         let mut server = Self {
-            process: process.context("start mysqld")?,
+            pid: process.id(),
+            process: Some(process),
+            is_shared: AtomicBool::new(false),
             options,
             data,
             folder,
+            temporary: None,
             port,
         };
         server.wait_for_login().await?;
@@ -95,11 +111,11 @@ impl Mysqld {
     }
 
     pub fn socket(&self) -> PathBuf {
-        self.folder.path().join("socket")
+        self.folder.join("socket")
     }
 
     pub fn pid(&self) -> u32 {
-        self.process.id()
+        self.pid
     }
 
     /// Connection options for `root`, over the Unix socket.
@@ -122,33 +138,51 @@ impl Mysqld {
     }
 
     pub fn has_exited(&mut self) -> bool {
-        !matches!(self.process.try_wait(), Ok(None))
+        let process = self.process.as_mut();
+        process.is_some_and(|it| !matches!(it.try_wait(), Ok(None)))
     }
 
     /// The end of the server's error log.
     pub fn log(&self) -> String {
-        log_in(self.folder.path())
+        log_in(&self.folder)
     }
 
     /// Kills mysqld, as in a crash.
     pub fn kill(&mut self) {
+        self.is_shared.store(false, Relaxed);
         // The process may have exited already.
-        let _ = self.process.kill();
-        let _ = self.process.wait();
+        match &mut self.process {
+            Some(process) => drop((process.kill(), process.wait())),
+            None if self.pid != 0 => drop(faults::kill_now(self.pid.try_into().ok())),
+            None => {}
+        }
+        self.pid = 0;
+        ports::keep(self.port);
+    }
+
+    /// Stops mysqld, so that it hangs without resetting its connections.
+    pub fn freeze(&self) {
+        self.is_shared.store(false, Relaxed);
+        faults::signal(self.pid.try_into().ok(), "STOP").expect("mysqld stops");
     }
 
     /// Kills mysqld if it is still running, and starts it again on the same port.
     pub async fn restart(&mut self) -> anyhow::Result<()> {
         self.kill();
-        let mut command = command(&self.data, self.folder.path())?;
-        self.process = command.args(&self.options).spawn()?;
+        let mut command = command(&self.data, &self.folder)?;
+        self.pid = self
+            .process
+            .insert(command.args(&self.options).spawn()?)
+            .id();
         self.wait_for_login().await
     }
 }
 
 impl Drop for Mysqld {
     fn drop(&mut self) {
-        self.kill();
+        if !(self.is_shared.load(Relaxed) && !std::thread::panicking() && self.pass_on().is_ok()) {
+            self.kill();
+        }
     }
 }
 

@@ -188,9 +188,20 @@ impl Seeds {
         if let Some(seed) = self.number("SEED") {
             return replay(seed, &simulation(seed));
         }
+        hold(self.chosen(share), simulation);
+    }
+
+    /// The seeds that [`Self::hold`] runs.
+    pub fn chosen(&self, share: u64) -> std::ops::Range<u64> {
         let first = self.number("FIRST").unwrap_or(1);
-        let count = self.number("SEEDS").unwrap_or(self.usual) / share;
-        hold(first..first + count, simulation);
+        first..first + self.number("SEEDS").unwrap_or(self.usual) / share
+    }
+
+    /// Whether the environment asks for other seeds than the usual ones.
+    pub fn are_other(&self) -> bool {
+        ["SEED", "SEEDS", "FIRST"]
+            .iter()
+            .any(|it| self.number(it).is_some())
     }
 
     fn number(&self, name: &str) -> Option<u64> {

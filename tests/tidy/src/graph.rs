@@ -2,11 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use super::{
-    items::{Items, items},
-    source::{self, Import},
-    tokens::production_tokens,
-};
+use super::source::{self, Source};
 
 /// The name of the import graph's node for the items that a crate defines in its root file.
 pub const ROOT: &str = "lib";
@@ -15,8 +11,7 @@ pub const ROOT: &str = "lib";
 pub struct File {
     pub path: String,
     pub module: Vec<String>,
-    pub items: Items,
-    imports: Vec<Import>,
+    pub source: Source,
 }
 
 /// A place where one module of a folder imports another.
@@ -28,7 +23,7 @@ pub struct Edge {
 }
 
 /// Loads a crate by following `mod` declarations from its root, which leaves out test modules.
-/// The error is the path of a file that `read` could not find.
+/// The error is the path of a file that `read` could not find, or that is not Rust.
 pub fn load(src: &str, read: impl Fn(&str) -> Option<String>) -> Result<Vec<File>, String> {
     let has_library = read(&format!("{src}/lib.rs")).is_some();
     let mut files = Vec::new();
@@ -39,16 +34,14 @@ pub fn load(src: &str, read: impl Fn(&str) -> Option<String>) -> Result<Vec<File
             (true, false) => format!("{src}/main.rs"),
             (false, _) => format!("{src}/{}.rs", module.join("/")),
         };
-        let Some(text) = read(&path) else {
+        let Some(Ok(source)) = read(&path).map(|text| source::parse(&text, &module)) else {
             return Err(path);
         };
-        let source = source::parse(&text, &module);
-        waiting.extend(source.submodules);
+        waiting.extend(source.submodules.iter().cloned());
         files.push(File {
             path,
             module,
-            items: items(&production_tokens(&text)),
-            imports: source.imports,
+            source,
         });
     }
     Ok(files)
@@ -76,7 +69,7 @@ pub fn edges(files: &[File], folder: &[String]) -> Vec<Edge> {
     let children = children(files, folder);
     let mut owners: BTreeMap<&str, &str> = children.keys().map(|name| (*name, *name)).collect();
     let parents = files.iter().filter(|file| file.module == folder);
-    for import in parents.flat_map(|file| &file.imports) {
+    for import in parents.flat_map(|file| &file.source.imports) {
         if let Some(name) = &import.name
             && let Some(child) = segment_after(&import.path, folder)
             && children.contains_key(child)
@@ -90,7 +83,7 @@ pub fn edges(files: &[File], folder: &[String]) -> Vec<Edge> {
         let Some(from) = segment_after(&file.module, folder).or(root) else {
             continue;
         };
-        for import in &file.imports {
+        for import in &file.source.imports {
             if let Some(name) = segment_after(&import.path, folder)
                 && let Some(to) = owners.get(name).copied().or(root)
                 && to != from

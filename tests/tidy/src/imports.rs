@@ -1,7 +1,7 @@
 //! The import rules: no cycle between the top-level modules of any crate, no large cycle in any folder, and no import
 //! against a declared order of layers. Test code is exempt.
 
-use std::{fs, path::Path};
+use std::{collections::BTreeMap, fs, path::Path};
 
 use super::{
     graph::{self, Edge, File},
@@ -29,15 +29,17 @@ pub fn violations(root: &Path) -> Vec<String> {
     folders.extend(ACYCLIC_FOLDERS.iter().copied().map(str::to_owned));
     folders.sort();
     folders.dedup();
+    let mut packages = BTreeMap::new();
     for folder in &folders {
         let (package, inside) = folder.split_once("/src").unwrap_or_default();
         let module: Vec<String> = inside.split('/').skip(1).map(str::to_owned).collect();
-        match graph::load(&format!("{package}/src"), read) {
+        let load = || graph::load(&format!("{package}/src"), read);
+        match packages.entry(package).or_insert_with(load) {
             Ok(files) => {
-                found.extend(check_folder(folder, &files, &module));
+                found.extend(check_folder(folder, files, &module));
                 if module.is_empty() {
-                    found.extend(large_cycles(&files));
-                    found.extend(methods::violations(&files));
+                    found.extend(large_cycles(files));
+                    found.extend(methods::violations(files));
                 }
             }
             Err(path) => found.push(format!("{path}: cannot read this module's file")),

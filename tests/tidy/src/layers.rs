@@ -120,7 +120,6 @@ pub const LAYERS: &[Layers] = &[
             &["mysqld"],
             &["uplink", "state_file"],
             &["guard", "disk_writes"],
-            &["logging"],
             &["config", "metrics"],
         ],
     },

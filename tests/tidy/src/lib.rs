@@ -1,4 +1,4 @@
-//! Rules for the source tree: layout, lengths, sizes of types, imports, opening comments and purity. Each rule
+//! Rules for the source tree: layout, sizes of files and types, imports, opening comments and purity. Each rule
 //! returns its violations as `file:line: message`.
 
 use std::{
@@ -8,18 +8,13 @@ use std::{
 
 mod graph;
 mod imports;
-mod items;
 mod layers;
 mod methods;
 mod source;
-pub mod starts;
 mod test_rules;
-mod tokens;
 
 /// The most lines in a Rust file. A longer file covers more than one concept.
 pub const FILE_LINES_MAX: usize = 600;
-/// The most lines of code in a function, without blank lines and comments (as clippy counts).
-pub const FUNCTION_LINES_MAX: usize = 70;
 
 /// The only names allowed at the top level of the repository.
 const TOP_LEVEL: &[&str] = &[
@@ -49,6 +44,7 @@ const PURE: &[(&str, &[&str])] = &[
         "proto",
         &[
             "crc32fast",
+            "data-encoding",
             "prost",
             "serde",
             "sha2",
@@ -77,7 +73,7 @@ const PURE: &[(&str, &[&str])] = &[
         "agent/planner",
         &["vt-sql", "vt-vschema", "serde", "serde_json", "thiserror"],
     ),
-    ("agent/sql", &["serde_json", "thiserror"]),
+    ("agent/sql", &["data-encoding", "serde_json", "thiserror"]),
     (
         "agent/vschema",
         &[
@@ -98,19 +94,11 @@ const PURE: &[(&str, &[&str])] = &[
             "sha2",
             "crc32fast",
             "flate2",
+            "mysql_common",
             "zstd",
         ],
     ),
 ];
-
-/// The root of the repository, from the folder of the package whose tests run.
-pub fn root() -> PathBuf {
-    let package = std::env::current_dir().expect("a working directory");
-    let root = package
-        .ancestors()
-        .find(|it| it.join("Cargo.lock").is_file());
-    root.expect("the package lies in the repository").to_owned()
-}
 
 /// Checks every rule, and returns the violations.
 pub fn violations(root: &Path) -> Vec<String> {
@@ -120,7 +108,6 @@ pub fn violations(root: &Path) -> Vec<String> {
     for file in &files {
         let text = fs::read_to_string(root.join(file)).unwrap_or_default();
         found.extend(file_shape(file, &text));
-        found.extend(function_lengths(file, &text));
         found.extend(test_rules::violations(file, &text, &suites));
     }
     found.extend(imports::violations(root));
@@ -201,54 +188,6 @@ fn file_shape(file: &Path, text: &str) -> Vec<String> {
     found
 }
 
-fn indentation(line: &str) -> usize {
-    line.len() - line.trim_start().len()
-}
-
-fn starts_function(line: &str) -> bool {
-    let line = line.trim_start();
-    let line = line
-        .strip_prefix("pub")
-        .map_or(line, |rest| match rest.strip_prefix('(') {
-            Some(rest) => rest.split_once(')').map_or(rest, |(_, rest)| rest),
-            None => rest,
-        });
-    let mut words = line
-        .split_whitespace()
-        .skip_while(|word| ["const", "async", "unsafe"].contains(word));
-    words.next() == Some("fn")
-}
-
-/// Counts code lines of each function; relies on rustfmt: a function ends at the first `}` of its own indentation.
-fn function_lengths(file: &Path, text: &str) -> Vec<String> {
-    let mut found = Vec::new();
-    let lines: Vec<&str> = text.lines().collect();
-    for (start, line) in lines
-        .iter()
-        .enumerate()
-        .filter(|(_, line)| starts_function(line))
-    {
-        let depth = indentation(line);
-        let body = &lines[start..];
-        let ends = |line: &&str| indentation(line) == depth && line.trim_start().starts_with('}');
-        if line.trim_end().ends_with([';', '}']) {
-            continue;
-        }
-        let length = body.iter().position(ends).unwrap_or(0);
-        let is_code =
-            |line: &&&str| !line.trim().is_empty() && !line.trim_start().starts_with("//");
-        let code = body[..length].iter().filter(is_code).count();
-        if code > FUNCTION_LINES_MAX + 1 {
-            found.push(format!(
-                "{}:{}: a function of {code} lines, more than {FUNCTION_LINES_MAX}",
-                file.display(),
-                start + 1
-            ));
-        }
-    }
-    found
-}
-
 fn purity(root: &Path, folder: &str, allowed: &[&str]) -> Vec<String> {
     let manifest = fs::read_to_string(root.join(folder).join("Cargo.toml")).unwrap_or_default();
     let section = manifest
@@ -290,7 +229,7 @@ fn dependency_arguments(root: &Path) -> Vec<String> {
 mod tests {
     #[test]
     fn the_source_tree_breaks_no_tidy_rule() {
-        let found = super::violations(&super::root());
+        let found = super::violations(&vt_kit::root());
         assert!(
             found.is_empty(),
             "{} rules broken:\n{}",

@@ -11,7 +11,7 @@ const FILES_MAX: usize = 12;
 fn definition<'a>(files: &'a [File], name: &str, user: &File) -> Option<&'a File> {
     let defining = files
         .iter()
-        .filter(|file| file.items.types.iter().any(|it| it == name));
+        .filter(|file| file.source.types.iter().any(|it| it == name));
     defining.max_by_key(|file| {
         let pairs = file.module.iter().zip(&user.module);
         let shared = pairs.take_while(|(left, right)| left == right).count();
@@ -23,7 +23,7 @@ fn definition<'a>(files: &'a [File], name: &str, user: &File) -> Option<&'a File
 pub fn violations(files: &[File]) -> Vec<String> {
     let mut types: BTreeMap<(&str, &str), BTreeMap<&str, usize>> = BTreeMap::new();
     for file in files {
-        for (name, functions) in file.items.blocks.iter().filter(|block| block.1 > 0) {
+        for (name, functions) in file.source.blocks.iter().filter(|block| block.1 > 0) {
             if let Some(home) = definition(files, name, file) {
                 let by_file = types.entry((&home.path, name)).or_default();
                 *by_file.entry(&file.path).or_default() += functions;

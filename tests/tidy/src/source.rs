@@ -1,7 +1,10 @@
-//! Reads the modules that a Rust file declares and the paths that it names, in `use` declarations
-//! and inline. It works on tokens, so it also sees the paths inside macros.
+//! Reads what a Rust file declares outside its tests: modules, types, `impl` blocks, and the paths that it names.
 
-use super::tokens::{Token, is_word, production_tokens};
+use proc_macro2::{TokenStream, TokenTree};
+use syn::{
+    Attribute, Ident, Item, UseTree,
+    visit::{self, Visit},
+};
 
 pub struct Import {
     /// The imported path, from the crate's root. A path into another crate is treated as relative to the importing
@@ -18,139 +21,173 @@ pub struct Source {
     /// The modules in files of their own, as paths from the crate's root.
     pub submodules: Vec<Vec<String>>,
     pub imports: Vec<Import>,
+    /// The names of its structs and enums.
+    pub types: Vec<String>,
+    /// The type of each `impl` block, and its number of functions.
+    pub blocks: Vec<(String, usize)>,
 }
 
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum PathKind {
-    Inline,
-    Use,
-    Reexport,
-}
-
-struct Parser<'a> {
-    tokens: Vec<Token<'a>>,
-    at: usize,
-    /// The module around the current token.
+struct Reader {
+    /// The module around the current item.
     module: Vec<String>,
     source: Source,
 }
 
 /// Reads the file of `module`.
-pub fn parse(text: &str, module: &[String]) -> Source {
-    let mut parser = Parser {
-        tokens: production_tokens(text),
-        at: 0,
+pub fn parse(text: &str, module: &[String]) -> syn::Result<Source> {
+    let mut reader = Reader {
         module: module.to_vec(),
         source: Source::default(),
     };
-    parser.file();
-    parser.source
+    reader.visit_file(&syn::parse_file(text)?);
+    Ok(reader.source)
 }
 
-impl<'a> Parser<'a> {
-    fn peek(&self, ahead: usize) -> &'a str {
-        let token = self.tokens.get(self.at + ahead);
-        token.map_or("", |token| token.text)
-    }
+fn is_for_tests(attributes: &[Attribute]) -> bool {
+    let mut conditions = attributes.iter().filter(|it| it.path().is_ident("cfg"));
+    conditions.any(|it| it.parse_args::<Ident>().is_ok_and(|it| it == "test"))
+}
 
-    fn file(&mut self) {
-        // For each open brace, whether it belongs to an inline module.
-        let mut braces = Vec::new();
-        while self.at < self.tokens.len() {
-            match (self.peek(0), self.peek(1), self.peek(2)) {
-                ("mod", name, ";") => {
-                    let path = self.resolve(&[name]);
-                    self.source.submodules.push(path);
-                    self.at += 3;
-                }
-                ("mod", name, "{") => {
-                    self.module.push(name.to_owned());
-                    braces.push(true);
-                    self.at += 3;
-                }
-                ("use", _, _) => {
-                    let is_public =
-                        self.at > 0 && matches!(self.tokens[self.at - 1].text, "pub" | ")");
-                    self.at += 1;
-                    let kind = if is_public {
-                        PathKind::Reexport
-                    } else {
-                        PathKind::Use
-                    };
-                    self.tree(Vec::new(), kind);
-                }
-                (first, "::", _) if is_word(first) => self.tree(Vec::new(), PathKind::Inline),
-                (text, _, _) => {
-                    if text == "{" {
-                        braces.push(false);
-                    } else if text == "}" && braces.pop() == Some(true) {
-                        self.module.pop();
-                    }
-                    self.at += 1;
-                }
+impl Reader {
+    fn import(&mut self, segments: &[&Ident], line: usize) -> &mut Import {
+        let mut path = self.module.clone();
+        for segment in segments.iter().map(ToString::to_string) {
+            match &segment[..] {
+                "crate" => path.clear(),
+                "super" => drop(path.pop()),
+                "self" => {}
+                _ => path.push(segment),
             }
         }
-    }
-
-    /// Reads a path, or a `use` tree with all its branches, that continues `segments`.
-    fn tree(&mut self, mut segments: Vec<&'a str>, kind: PathKind) {
-        let line = self.tokens.get(self.at).map_or(0, |token| token.line);
-        loop {
-            let text = self.peek(0);
-            if text == "{" {
-                self.branches(&segments, kind);
-                return;
-            }
-            if text == "*" || is_word(text) {
-                segments.push(text);
-                self.at += 1;
-            }
-            if self.peek(0) != "::" {
-                break;
-            }
-            self.at += 1;
-        }
-        let path = self.resolve(&segments);
-        let name = match (kind, self.peek(0)) {
-            (PathKind::Inline, _) => None,
-            (_, "as") => {
-                let alias = self.peek(1);
-                self.at += 2;
-                Some(alias.to_owned())
-            }
-            _ => path.last().cloned(),
-        };
-        self.source.imports.push(Import {
+        self.source.imports.push_mut(Import {
             path,
             line,
-            name,
-            is_reexport: kind == PathKind::Reexport,
-        });
+            name: None,
+            is_reexport: false,
+        })
     }
 
-    fn branches(&mut self, segments: &[&'a str], kind: PathKind) {
-        self.at += 1;
-        while !matches!(self.peek(0), "}" | "") {
-            self.tree(segments.to_vec(), kind);
-            if self.peek(0) != "}" {
-                self.at += 1;
-            }
+    fn inline(&mut self, segments: &[&Ident]) {
+        if let [first, _, ..] = segments {
+            self.import(segments, first.span().start().line);
         }
-        self.at += 1;
     }
 
-    fn resolve(&self, segments: &[&str]) -> Vec<String> {
-        let mut path = self.module.clone();
-        for &segment in segments {
-            match segment {
-                "crate" => path.clear(),
-                "super" => path.truncate(path.len().saturating_sub(1)),
-                "self" => {}
-                name => path.push(name.to_owned()),
+    fn branch(&mut self, before: &[&Ident], tree: &UseTree, is_reexport: bool) {
+        let (last, alias, span) = match tree {
+            UseTree::Path(it) => {
+                return self.branch(&[before, &[&it.ident]].concat(), &it.tree, is_reexport);
+            }
+            UseTree::Group(it) => {
+                return it
+                    .items
+                    .iter()
+                    .for_each(|it| self.branch(before, it, is_reexport));
+            }
+            UseTree::Name(it) => (Some(&it.ident), None, it.ident.span()),
+            UseTree::Rename(it) => (
+                Some(&it.ident),
+                Some(it.rename.to_string()),
+                it.ident.span(),
+            ),
+            UseTree::Glob(it) => (None, Some("*".to_owned()), it.star_token.span),
+        };
+        let import = self.import(&[before, last.as_slice()].concat(), span.start().line);
+        import.name = alias.or_else(|| import.path.last().cloned());
+        import.is_reexport = is_reexport;
+    }
+
+    /// The input of a macro need not be Rust, so any words that `::` joins count as a path.
+    fn tokens(&mut self, stream: TokenStream) {
+        let (tokens, mut path, mut colons) = (Vec::from_iter(stream), Vec::new(), 0);
+        for token in &tokens {
+            if matches!(token, TokenTree::Punct(it) if it.as_char() == ':') {
+                colons += 1;
+                continue;
+            }
+            if std::mem::take(&mut colons) != 2 || !matches!(token, TokenTree::Ident(_)) {
+                self.inline(&std::mem::take(&mut path));
+            }
+            match token {
+                TokenTree::Ident(word) => path.push(word),
+                TokenTree::Group(group) => self.tokens(group.stream()),
+                _ => {}
             }
         }
-        path
+        self.inline(&path);
     }
+}
+
+impl Visit<'_> for Reader {
+    fn visit_item(&mut self, item: &Item) {
+        let attributes = match item {
+            Item::Const(it) => &it.attrs[..],
+            Item::Enum(it) => &it.attrs,
+            Item::Fn(it) => &it.attrs,
+            Item::Impl(it) => &it.attrs,
+            Item::Mod(it) => &it.attrs,
+            Item::Struct(it) => &it.attrs,
+            Item::Use(it) => &it.attrs,
+            _ => &[],
+        };
+        if is_for_tests(attributes) {
+            return;
+        }
+        match item {
+            Item::Use(it) => {
+                return self.branch(&[], &it.tree, !matches!(it.vis, syn::Visibility::Inherited));
+            }
+            Item::Struct(it) => self.source.types.push(it.ident.to_string()),
+            Item::Enum(it) => self.source.types.push(it.ident.to_string()),
+            _ => {}
+        }
+        visit::visit_item(self, item);
+    }
+
+    fn visit_item_mod(&mut self, module: &syn::ItemMod) {
+        self.module.push(module.ident.to_string());
+        if module.content.is_none() {
+            self.source.submodules.push(self.module.clone());
+        }
+        visit::visit_item_mod(self, module);
+        self.module.pop();
+    }
+
+    fn visit_item_impl(&mut self, block: &syn::ItemImpl) {
+        if let syn::Type::Path(of) = &*block.self_ty
+            && let Some(name) = of.path.segments.last()
+        {
+            let is_counted = |it: &&syn::ImplItem| matches!(it, syn::ImplItem::Fn(it) if !is_for_tests(&it.attrs));
+            let functions = block.items.iter().filter(is_counted).count();
+            self.source.blocks.push((name.ident.to_string(), functions));
+        }
+        visit::visit_item_impl(self, block);
+    }
+
+    fn visit_impl_item_fn(&mut self, function: &syn::ImplItemFn) {
+        if !is_for_tests(&function.attrs) {
+            visit::visit_impl_item_fn(self, function);
+        }
+    }
+
+    fn visit_field(&mut self, field: &syn::Field) {
+        if !is_for_tests(&field.attrs) {
+            visit::visit_field(self, field);
+        }
+    }
+
+    fn visit_path(&mut self, path: &syn::Path) {
+        self.inline(&Vec::from_iter(path.segments.iter().map(|it| &it.ident)));
+        visit::visit_path(self, path);
+    }
+
+    fn visit_macro(&mut self, call: &syn::Macro) {
+        self.visit_path(&call.path);
+        self.tokens(call.tokens.clone());
+    }
+
+    /// `pub(in a::b)` imports nothing.
+    fn visit_visibility(&mut self, _: &syn::Visibility) {}
 }
 
 #[cfg(test)]
@@ -159,7 +196,7 @@ mod tests {
 
     /// The imports of a text in the module `a::b`, each as `line path`.
     fn imports(text: &str) -> Vec<String> {
-        let source = parse(text, &["a".to_owned(), "b".to_owned()]);
+        let source = parse(text, &["a".to_owned(), "b".to_owned()]).unwrap();
         let show = |import: &Import| format!("{} {}", import.line, import.path.join("::"));
         source.imports.iter().map(show).collect()
     }
@@ -167,10 +204,7 @@ mod tests {
     #[test]
     fn relative_imports_are_resolved() {
         let text = "use crate::x::X;\nuse super::y;\nuse super::super::z::*;\nuse self::c::C;";
-        assert_eq!(
-            imports(text),
-            ["1 x::X", "2 a::y", "3 z::*", "4 a::b::c::C"]
-        );
+        assert_eq!(imports(text), ["1 x::X", "2 a::y", "3 z", "4 a::b::c::C"]);
     }
 
     #[test]
@@ -192,24 +226,6 @@ mod tests {
     }
 
     #[test]
-    fn paths_in_comments_and_literals_do_not_count_as_imports() {
-        for text in [
-            "/// crate::x",
-            "/* /* nested */ crate::x */",
-            r#"f("é \" crate::x", b"crate::x");"#,
-            r##"f(r#"" crate::x"#, br"\", "crate::x");"##,
-            r#"f('"', '\'', 'é', "crate::x");"#,
-            "fn f<'a>(x: &'a str) {}",
-        ] {
-            assert_eq!(
-                imports(&format!("{text}\nuse crate::y;")),
-                ["2 y"],
-                "{text}"
-            );
-        }
-    }
-
-    #[test]
     fn imports_in_test_only_code_are_ignored() {
         for text in [
             "#[cfg(test)] use crate::{x, z};",
@@ -223,7 +239,7 @@ mod tests {
                 "{text}"
             );
         }
-        let source = parse("#[cfg(test)] pub mod fixtures; mod real;", &[]);
+        let source = parse("#[cfg(test)] pub mod fixtures; mod real;", &[]).unwrap();
         assert_eq!(source.submodules, [["real"]]);
     }
 }

@@ -3,7 +3,7 @@
 
 use std::path::Path;
 
-pub const SUITES: &str = "tests/long/suites.toml";
+pub const SUITES: &str = "tests/scripts/long/suites.toml";
 
 /// Restricted code snippets: each with the files that may contain it, and the fixture that others must use.
 const FIXTURES: &[(&str, &[&str], &str)] = &[
@@ -14,7 +14,7 @@ const FIXTURES: &[(&str, &[&str], &str)] = &[
     ),
     ("async fn until<", &[], "vt_kit::eventually"),
     ("fn free_port", &[], "vt_kit::ports"),
-    ("fn free_base_port", &[], "vt_kit::ports"),
+    ("fn free_base_port", &[], "tests/kit/local.py"),
     ("\"127.0.0.1:0\")?.local_addr()", &[], "vt_kit::ports"),
     (
         "async fn until(",
@@ -28,11 +28,7 @@ const FIXTURES: &[(&str, &[&str], &str)] = &[
     ),
     (
         "\"--base-port\"",
-        &[
-            "coordinator/vtctl/src/",
-            "tests/src/cluster/local.rs",
-            "tests/tests/cluster/demo.rs",
-        ],
+        &["coordinator/vtctl/src/", "tests/cluster/tests/demo.rs"],
         "vt_tests::cluster::shared",
     ),
 ];

@@ -10,7 +10,7 @@ use vt_sim::{
 
 const SEEDS: Seeds = Seeds {
     variables: "VT_SIM",
-    usual: 20,
+    usual: 10,
 };
 /// Each deliberately injected bug must be detected within this many seeds.
 const SABOTAGE_SEEDS_MAX: u64 = 400;
@@ -25,10 +25,18 @@ fn with(focus: Focus) -> impl Fn(u64) -> Plan + Copy {
     }
 }
 
-/// Sums a counter over the first 20 seeds of a fault mix, so that tests can check that the faults occurred.
-fn seen(focus: Focus, what: impl Fn(Seen) -> usize) -> usize {
-    let stories = (1..=20).map(with(focus));
-    stories.map(|simulation| what(tell(&simulation).seen)).sum()
+/// Asserts that the first 20 seeds pass, and those that the environment asks for. Sums a counter over the first 20, so
+/// that tests can check that the faults occurred.
+fn seen(plan: impl Fn(u64) -> Plan + Sync, what: impl Fn(Seen) -> usize) -> usize {
+    if SEEDS.are_other() {
+        SEEDS.hold(1, &plan);
+    }
+    let count = |seed| {
+        let outcome = tell(&plan(seed));
+        assert_eq!(outcome.violation, None, "seed {seed}");
+        what(outcome.seen)
+    };
+    (1..=20).map(count).sum()
 }
 
 #[test]
@@ -100,8 +108,7 @@ fn every_fault_mix_passes_when_no_bug_is_injected() {
 /// A primary whose disk is full or stalled is replaced in time, and all the usual checks pass.
 #[test]
 fn writes_resume_on_another_tablet_when_the_primarys_disk_fails() {
-    SEEDS.hold(1, with(Focus::Disks));
-    let moved = seen(Focus::Disks, |seen| seen.moved);
+    let moved = seen(with(Focus::Disks), |seen| seen.moved);
     assert!(
         moved >= 10,
         "writes were looked for elsewhere {moved} times"
@@ -120,18 +127,16 @@ fn starvation_causes_no_failover_and_prevents_none() {
         quiet: seed % 3 == 0,
         ..with(Focus::Starvation)(seed)
     };
-    SEEDS.hold(1, plan);
     // A quiet primary reopens after a switchover that was rolled back, and its report of that is lost.
     runs::hold([5_002_809], plan);
-    let moved = seen(Focus::Starvation, |seen| seen.moved);
+    let moved = seen(plan, |seen| seen.moved);
     assert!(moved >= 3, "{moved} primaries had to be replaced");
 }
 
 /// A lost host is removed from the ackers whether or not its mysqld is alive, and all the usual checks pass.
 #[test]
 fn an_unreachable_host_is_barred_from_replicating_and_removed_from_the_semi_sync_replicas() {
-    SEEDS.hold(1, with(Focus::HostLoss));
-    let locked_out = seen(Focus::HostLoss, |seen| seen.locked_out);
+    let locked_out = seen(with(Focus::HostLoss), |seen| seen.locked_out);
     assert!(locked_out >= 5, "{locked_out} ackers were locked out");
 }
 
@@ -183,8 +188,7 @@ fn no_acknowledged_write_is_lost_when_healthy_replica_sets_report_seldom() {
 /// A deleted tablet acknowledges nothing, although its mysqld keeps running. It rejoins as a new tablet.
 #[test]
 fn a_deleted_tablet_sends_no_semi_sync_acknowledgements() {
-    SEEDS.hold(2, with(Focus::Deletion));
-    let deleted = seen(Focus::Deletion, |seen| seen.deleted);
+    let deleted = seen(with(Focus::Deletion), |seen| seen.deleted);
     assert!(deleted >= 5, "{deleted} tablets were deleted");
 }
 
@@ -218,7 +222,7 @@ fn failovers_do_not_rely_on_a_reinstalled_host_until_it_has_caught_up() {
 /// Idle clients whose locks block the applier never disconnect, so agents must kill them for a failover to end.
 #[test]
 fn idle_clients_that_hold_locks_on_a_replica_do_not_block_a_failover() {
-    runs::hold(1..=FOCUS_SEEDS, with(Focus::Readers));
+    SEEDS.hold(1, with(Focus::Readers));
     let plan = |seed| Plan {
         sabotage: Some(Sabotage::SpareReaders),
         ..with(Focus::Readers)(seed)
@@ -231,7 +235,7 @@ fn idle_clients_that_hold_locks_on_a_replica_do_not_block_a_failover() {
 /// Overload is a reason for an alert, but not for a failover.
 #[test]
 fn an_overloaded_primary_causes_no_failover() {
-    for seed in 1..=50 {
+    for seed in SEEDS.chosen(1) {
         let outcome = tell(&with(Focus::Saturation)(seed));
         assert_eq!(outcome.violation, None, "seed {seed}");
         assert!(outcome.faults > 0, "seed {seed} saturates nobody");

@@ -1,0 +1,1 @@
+"""What keys over shards, atomic commits, the check of snapshots and moves cost, on two replica sets."""

@@ -1,0 +1,1 @@
+"""Tests on real clusters. `src` and `tests` have those in Rust."""

@@ -1,0 +1,1 @@
+"""Online ALTER TABLE of tables, keys and values of every kind."""

@@ -1,0 +1,1 @@
+"""Atomic commits over replica sets, and reads that see them whole."""

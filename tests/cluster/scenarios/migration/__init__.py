@@ -1,0 +1,1 @@
+"""Moving in from a running server, and going back to it."""

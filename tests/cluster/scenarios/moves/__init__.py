@@ -1,0 +1,1 @@
+"""Shards, keyspaces and tables move, split and merge."""

@@ -1,0 +1,1 @@
+"""Replicas keep the rows of their primary, whatever their settings and restarts."""

@@ -1,0 +1,1 @@
+"""Restores of keyspaces and of the topology."""

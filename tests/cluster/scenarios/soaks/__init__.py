@@ -1,0 +1,1 @@
+"""Long runs, whose length the environment sets."""

@@ -1,0 +1,1 @@
+"""Statements, sessions and keys over shards, beside one server."""

@@ -1,1 +1,0 @@
-"""Moves between two regions, on real servers."""
