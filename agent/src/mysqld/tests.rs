@@ -264,6 +264,7 @@ async fn a_server_that_lost_its_own_transactions_replicates_them_back() {
 
 /// mysqld is killed after creating a binary log but before writing its header. Recovered GTIDs must survive.
 #[tokio::test]
+#[ignore = "make long SUITE=servers"]
 async fn a_kill_early_in_startup_loses_no_gtid() {
     let tablet = TestTablet::up("zone1-100").await;
     let mut admin = tablet.admin().await;

@@ -118,7 +118,7 @@ impl Splitter {
     /// Scans outside strings and comments. Returns the length of the next piece, and whether a server would execute it.
     fn outside(&mut self, rest: &[u8]) -> (usize, bool) {
         match rest {
-            [b'#', ..] | [b'-', b'-'] | [b'-', b'-', ..=b' ', ..] => (rest.len(), false),
+            [b'#', ..] | [b'-', b'-'] | [b'-', b'-', (..=b' '), ..] => (rest.len(), false),
             [b'/', b'*', b'!', ..] => {
                 self.versioned = Some(self.line);
                 (3, true)

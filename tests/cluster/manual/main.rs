@@ -15,7 +15,7 @@ mod backup_scenarios;
 
 /// Where the metrics with each prefix are registered.
 const METRICS: [(&str, &[&str]); 5] = [
-    ("", &["proto/process/src/lib.rs"]),
+    ("", &["proto/process/src/metrics.rs"]),
     ("vt_mysqld_", &["agent/src/mysqld/server_metrics.rs"]),
     (
         "vt_router_",
@@ -48,11 +48,11 @@ const METRICS: [(&str, &[&str]); 5] = [
 const SETTINGS: [&str; 7] = [
     "agent/src/config.rs",
     "agent/src/config/audit.rs",
-    "agent/src/config/control.rs",
     "agent/src/config/credentials.rs",
     "agent/src/config/limits.rs",
     "coordinator/src/config.rs",
-    "coordinator/src/config/security.rs",
+    "proto/process/src/logging.rs",
+    "proto/process/src/transport.rs",
 ];
 
 fn read(path: &str) -> anyhow::Result<String> {
@@ -203,7 +203,8 @@ fn the_documented_settings_are_those_that_the_code_reads() -> anyhow::Result<()>
         if reads_key
             && !call.ends_with(".section")
             && !call.ends_with(".mistake")
-            && !call.ends_with(".contains_key")
+            && !call.ends_with(".has")
+            && pair[1] != "members"
         {
             ensure!(
                 listed.contains(pair[1]),

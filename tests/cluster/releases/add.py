@@ -56,8 +56,8 @@ def fill(sample: Sample, programs: Path) -> None:
             begin_workflows(sample, stage)
             leave_commits(stage)
     cluster.vtctl("local", "down")
-    with sample.coordinator_alone():
-        sample.export.write_text(sample.exported())
+    with sample.coordinator_alone(sample.coordinator) as export:
+        sample.export.write_text(export)
         cluster.vtctl("coordinator", "backup", str(sample.backup))
     sample.pack()
 

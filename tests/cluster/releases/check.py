@@ -1,7 +1,6 @@
 """Today's programs take over what `add` has had a release store."""
 
 import json
-import shutil
 import subprocess
 from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
@@ -25,42 +24,43 @@ from kit.workflow import Workflow
 
 from cluster.fixtures.bank import prepared
 
-from .sample import Sample
+from .sample import BASE_PORT, Sample
 
 # The lines of an export that an upgrade changes. A restore also makes a new group, which asks the agents for the primaries.
 UPGRADED = ("format:", "formats:", "revision:")
-RESTORED = (*UPGRADED, "cluster_id:", "directory_id:", "phase:", "primary:", "writer:")
+RESTORED = (*UPGRADED, "cluster_id:", "address:", "directory_id:", "phase:", "primary:", "writer:")
 
 
 def take_over(sample: Sample, is_whole: bool) -> None:
-    check_topology(sample)
-    start_agents_alone(sample)
-    start(sample)
-    check_contents(sample)
-    if sample.facts.workflows:
-        check_unfinished(sample, is_whole)
+    sample.cluster.vtctl("topology", "validate", str(sample.export))
+    restored = restore_topology(sample)
+    with ThreadPoolExecutor() as pool:
+        # A restored group first waits for agents, which never find this one.
+        of_backup = pool.submit(compare_topology, sample, restored, RESTORED)
+        compare_topology(sample, sample.coordinator, UPGRADED)
+        start_agents_alone(sample)
+        start(sample)
+        check_contents(sample)
+        if sample.facts.workflows:
+            check_unfinished(sample, is_whole)
+    of_backup.result()
     if is_whole:
         change_and_restore(sample)
 
 
-def check_topology(sample: Sample) -> None:
-    """The coordinator's directory, and then the backup in its place, have every line of the release's own export."""
-    cluster, data = sample.cluster, sample.cluster.local / "data/coordinator-1"
-    cluster.vtctl("topology", "validate", str(sample.export))
-
-    def compare(subject: str, changing: tuple[str, ...]) -> None:
-        with sample.coordinator_alone():
-            now = sample.exported()
-        lost = Counter(sample.export.read_text().splitlines()) - Counter(now.splitlines())
-        equal([it for it in lost if not it.strip().startswith(changing)], [], f"the lines of the export that the {subject} lacks")
-
-    kept = data.rename(data.with_name("kept"))
-    restore = [cluster.programs / "vt-coordinator", "restore", "--config", sample.coordinator, sample.backup]
+def restore_topology(sample: Sample) -> Path:
+    """Returns the configuration of a further coordinator, which has the contents of the backup."""
+    config, settings = sample.folder / "restored.toml", sample.coordinator.read_text()
+    config.write_text(settings.replace("coordinator-1", "restored").replace(f":{BASE_PORT + 100}", f":{BASE_PORT}").replace(f":{BASE_PORT + 101}", f":{BASE_PORT + 1}"))
+    restore = [sample.cluster.programs / "vt-coordinator", "restore", "--config", config, sample.backup]
     subprocess.run(restore, check=True, stdout=subprocess.DEVNULL, timeout=PATIENCE_SECONDS)
-    compare("backup", RESTORED)
-    shutil.rmtree(data)
-    kept.rename(data)
-    compare("directory", UPGRADED)
+    return config
+
+
+def compare_topology(sample: Sample, config: Path, changing: tuple[str, ...]) -> None:
+    with sample.coordinator_alone(config) as export:
+        lost = Counter(sample.export.read_text().splitlines()) - Counter(export.splitlines())
+    equal([it for it in lost if not it.strip().startswith(changing)], [], f"the lines of the release's export that {config.stem} lacks")
 
 
 def start_agents_alone(sample: Sample) -> None:

@@ -7,6 +7,7 @@ import re
 import shutil
 import subprocess
 import tarfile
+import tomllib
 from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import asdict, dataclass, field
@@ -84,21 +85,18 @@ class Sample:
         return self.cluster.local / "config/coordinator-1.toml"
 
     @contextmanager
-    def coordinator_alone(self) -> Iterator[None]:
+    def coordinator_alone(self, config: Path) -> Iterator[str]:
+        """Yields its export."""
+        settings = tomllib.loads(config.read_text())
+        export = [self.cluster.programs / "vtctl", "--dir", self.cluster.local, "--coordinators", settings["listen"], "topology", "export"]
         with (
-            (self.cluster.local / "log/coordinator-1.log").open("a") as log,
-            subprocess.Popen([self.cluster.programs / "vt-coordinator", "--config", self.coordinator], stdout=log, stderr=log) as process,
+            (self.cluster.local / f"log/{config.stem}.log").open("a") as log,
+            subprocess.Popen([self.cluster.programs / "vt-coordinator", "--config", config], stdout=log, stderr=log) as process,
         ):
             try:
-                self.cluster.vtctl("keyspace", "list")
-                yield
+                yield subprocess.check_output(export, text=True, timeout=PATIENCE_SECONDS)
             finally:
                 process.kill()
-                process.wait(PATIENCE_SECONDS)
-
-    def exported(self) -> str:
-        command = [self.cluster.programs / "vtctl", "--dir", self.cluster.local, "topology", "export"]
-        return subprocess.check_output(command, text=True, timeout=PATIENCE_SECONDS)
 
     def pack(self) -> None:
         (self.folder / "facts.json").write_text(json.dumps(asdict(self.facts), indent=2))

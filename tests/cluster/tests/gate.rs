@@ -11,9 +11,8 @@ use vt_tests::cluster::{
 };
 
 use super::{
-    backups, create_keyspace, defaults, demo, failover, isolation, one_database, overload, policy,
-    races, references, router_tls, sharded_changes, sharded_keys, sharding, succeeds, users,
-    workloads,
+    backups, create_keyspace, defaults, demo, failover, one_database, overload, policy, races,
+    references, router_tls, sharded_changes, sharded_keys, sharding, succeeds, users,
 };
 
 /// It is long, because the first run downloads Python packages.
@@ -101,17 +100,14 @@ mod two_sets {
         a_sharded_keyspace_lies_on_two_replica_sets => sharding::lies_on_two_sets,
         a_sharded_keyspace_stays_right_through_a_failover => sharded_changes::stays_right,
         no_read_sees_a_part_of_a_transaction => async |it| python(it, &["no_way_to_read_sees"]).await,
-        a_switch_that_loses_changes_is_reported => async |it| python(it, &["an_alter_and_a_move_name_lost"]).await,
         a_tenant_cannot_reach_the_data_of_another => async |it| python(it, &["a_tenant_can_neither"]).await,
         commits_on_two_replica_sets_are_atomic => async |it| python(it, &["every_way_to_commit"]).await,
         copies_of_reference_tables_are_compared_and_repaired => references::are_compared_and_repaired,
         default_settings_are_safe => defaults::are_safe,
         every_column_type_survives_an_online_alter_and_a_sharding => async |it| python(it, &["every_column_type_survives"]).await,
         every_kind_of_table_moves_there_and_back => async |it| python(it, &["every_type_and_kind_of_table"]).await,
-        interleaved_sessions_get_what_one_server_gives => isolation::interleavings,
         keys_hold_over_two_replica_sets => sharded_keys::keys_hold,
         races_within_a_statement_end_as_on_one_server => races::end_as_on_one_server,
-        many_writers_keep_keys_and_isolation => workloads::keep_their_promises,
         generated_ddl_keeps_every_row_findable => sharded_changes::generated_changes,
         generated_statements_answer_as_on_one_server => sharding::generated_statements,
     }

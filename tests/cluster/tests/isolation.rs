@@ -5,7 +5,10 @@ use mysql_async::Opts;
 use serde::Deserialize;
 use vt_judge::interleave::{self, Keyspaces, Wish};
 use vt_kit::Mysqld;
-use vt_tests::cluster::local::{LocalCluster, REPLICA_SET, SECOND_SET};
+use vt_tests::cluster::{
+    local::{LocalCluster, REPLICA_SET, SECOND_SET, Shape},
+    shared::on_own_cluster,
+};
 
 use super::sharding::{apply, create};
 
@@ -16,9 +19,6 @@ const LAYOUTS: [&[&str]; 4] = [
     &[SECOND_SET, REPLICA_SET],
     &[SECOND_SET],
 ];
-
-/// So many schedules reach every pass of the planner. The gate plays fewer.
-const SCHEDULES_FOR_ALL_PASSES: u64 = 400;
 
 /// The number in an environment variable.
 pub fn setting(name: &str, default: u64) -> anyhow::Result<u64> {
@@ -34,8 +34,13 @@ pub async fn primary_of(cluster: &LocalCluster, set: &str) -> anyhow::Result<Str
     Ok(shown.primary)
 }
 
-/// Runs the judge of interleavings. `make long SUITE=interleavings` plays more schedules, on other seeds.
-pub async fn interleavings(cluster: &LocalCluster) -> anyhow::Result<()> {
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "make long SUITE=interleavings"]
+async fn interleaved_sessions_get_what_one_server_gives() -> anyhow::Result<()> {
+    on_own_cluster(Shape::TwoSets, interleavings).await
+}
+
+async fn interleavings(cluster: &LocalCluster) -> anyhow::Result<()> {
     let mut keyspaces = Vec::new();
     for (number, sets) in LAYOUTS.iter().enumerate() {
         let (sharded, office) = (format!("woven{number}"), format!("office{number}"));
@@ -55,7 +60,7 @@ pub async fn interleavings(cluster: &LocalCluster) -> anyhow::Result<()> {
     }
     let plain = Mysqld::start(&["--skip-log-bin", "--performance-schema=ON"]).await?;
     let routers = cluster.routers().await?;
-    let (first, count) = (setting("VT_JUDGE_SEED", 1)?, setting("VT_SCHEDULES", 50)?);
+    let (first, count) = (setting("VT_JUDGE_SEED", 1)?, setting("VT_SCHEDULES", 400)?);
     let report = interleave::compare(Wish {
         routers: routers.iter().map(|it| it.options(None)).collect(),
         plain: Opts::from(plain.root_options()),
@@ -68,7 +73,7 @@ pub async fn interleavings(cluster: &LocalCluster) -> anyhow::Result<()> {
     ensure!(
         report.wrong == 0
             && has_met
-            && (count < SCHEDULES_FOR_ALL_PASSES || report.missed_passes().is_empty())
+            && report.missed_passes().is_empty()
             && report.extra_errors * 100 < report.schedules
             && report.refused * 100 < report.statements,
         "{report}"

@@ -213,11 +213,6 @@ async fn inject_faults(cluster: &LocalCluster, is_over: &AtomicBool) -> anyhow::
     Ok(())
 }
 
-/// A short run for the gate.
-pub async fn keep_their_promises(cluster: &LocalCluster) -> anyhow::Result<()> {
-    on_shards(cluster, 150, false).await
-}
-
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "make long SUITE=workloads"]
 async fn workloads_show_nothing_else_on_shards_even_under_faults() -> anyhow::Result<()> {

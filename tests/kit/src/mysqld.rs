@@ -169,6 +169,8 @@ impl Mysqld {
     /// Kills mysqld if it is still running, and starts it again on the same port.
     pub async fn restart(&mut self) -> anyhow::Result<()> {
         self.kill();
+        // It names a process that lingers until its parent has asked for it.
+        let _ = fs::remove_file(self.folder.join("socket.lock"));
         let mut command = command(&self.data, &self.folder)?;
         self.pid = self
             .process

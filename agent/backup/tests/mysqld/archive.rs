@@ -22,6 +22,7 @@ fn write(what: &str) -> String {
 }
 
 #[tokio::test]
+#[ignore = "make long SUITE=restore"]
 async fn point_in_time_restores_work_after_archiver_restarts_a_store_outage_and_a_failover() {
     let bed = Testbed::new().await;
     bed.live.sql("CREATE DATABASE first").await;

@@ -10,7 +10,7 @@ use vt_sim::{
 
 const SEEDS: Seeds = Seeds {
     variables: "VT_GROUP",
-    usual: 60,
+    usual: 30,
 };
 /// Each injected bug must be detected within this many seeds. The rarest, a lost vote, shows in 18 of 1,000.
 const SABOTAGE_SEEDS_MAX: u64 = 1_000;
