@@ -8,7 +8,7 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 
 from kit.cluster import MAIN, SECOND, Cluster
-from kit.expect import PATIENCE_SECONDS, Failure, contains, equal, expect, fails, until
+from kit.expect import PATIENCE_SECONDS, Failure, contains, equal, fails, until
 from kit.faults import frozen, kill
 from kit.stage import Stage
 
@@ -84,7 +84,9 @@ def a_purge_drops_the_schemas_and_a_new_keyspace_names_leftovers(stage: Stage) -
 
     cluster.vtctl("keyspace", "delete", shop.name)
     create = ("keyspace", "create", shop.name, "--replica-set", MAIN)
-    contains(cluster.run_vtctl(*create).stderr, "taken over 2 tables", "--purge")
+    with fails("still have 2 tables", "--purge"):
+        cluster.vtctl(*create)
+    cluster.vtctl(*create, "--take-over-tables")
     blocker = stage.admin()
     blocker.run("BEGIN", f"SELECT * FROM {shop.name}.item")
     with fails("is deleted, but", "has a lock"):
@@ -94,7 +96,7 @@ def a_purge_drops_the_schemas_and_a_new_keyspace_names_leftovers(stage: Stage) -
     for name, words in ((shop.name, "there is no keyspace"), ("mysql", "system schema"), (neighbour.upper(), "exists")):
         with fails(words):
             cluster.vtctl("keyspace", "delete", name, "--purge")
-    expect("taken over" not in cluster.run_vtctl(*create).stderr, "a purged keyspace has left tables")
+    cluster.vtctl(*create)
     equal(schemas(neighbour), {neighbour}, "the neighbour's schemas")
 
 
