@@ -189,6 +189,7 @@ def a_new_unique_key_is_checked_over_all_shards(stage: Stage) -> None:
         with fails("Duplicate entry"):
             workflow.do("switch")
         session.run("UPDATE t SET mail = 'other' WHERE id = 4")
+        workflow.do("resume")
         workflow.switch_and_complete()
 
 

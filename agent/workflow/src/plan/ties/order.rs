@@ -2,7 +2,7 @@
 //!
 //! InnoDB loads a table at its first use after a restart, together with its children. It does not find a child that the
 //! running statement has already renamed. Until the next restart that child then refuses every new row, and its cascades
-//! do not run. Agents open these tables at each start, but MySQL replicas of a stream do not, so parents are renamed first.
+//! do not run. Agents open these tables at each start; renaming parents first also protects a server on which that has failed.
 
 use std::collections::{BTreeMap, BTreeSet};
 
