@@ -115,7 +115,7 @@ class Crate:
 
     def __init__(self, name):
         self.name = name
-        self.manifest = HERE.parent.parent / "Cargo.toml"
+        self.manifest = HERE.parents[2] / "Cargo.toml"
 
     def version(self):
         return crate(self.manifest, self.name)["version"]
