@@ -11,7 +11,7 @@ use super::{
     accounts::{AccountsError, be_alone},
     control, fence, quoted,
 };
-use crate::mysqld::admin_conn::{AdminConn, AdminError};
+use crate::mysqld::admin_conn::{AdminConn, AdminError, QUERY_TIMEOUT};
 
 /// Marks an account that stands in for a user who was created and dropped while this server's agent was away.
 const STAND_IN: &str = "stand-in";
@@ -25,8 +25,9 @@ const LENT: [(&str, &str); 3] = [
 ];
 /// The applier's errors if a definer lacks a right.
 const LACKS_RIGHTS: &str = "1142, 1143, 1356, 1370";
-/// How long the applier may use lent rights. The supervisor's other actions wait meanwhile.
-const LOAN_SECONDS: u32 = 1;
+/// How long the agent waits for the applier, also while that uses lent rights. The supervisor's other actions wait meanwhile.
+/// It is well below the timeout of a query, which would end the connection before the rights are taken back.
+const APPLY_SECONDS: f32 = QUERY_TIMEOUT.as_secs_f32() / 2.0;
 
 /// Selects each definer with the schemas of its objects.
 const HOMES: &str = "SELECT CAST(definer AS BINARY), CAST(table_schema AS BINARY) FROM information_schema.views \
@@ -84,17 +85,20 @@ pub(super) async fn stand_ins(conn: &mut AdminConn) -> Result<Vec<(String, Strin
     Ok(statements)
 }
 
-/// Whether this server may yet apply DDL that its source has run.
+/// Whether this server may yet apply DDL that its source has run. A busy replica is hardly ever level, so it gets a moment
+/// to apply what it has received by now.
 pub(super) async fn is_behind(conn: &mut AdminConn) -> Result<bool, AdminError> {
-    let query = "SELECT service_state = 'ON', received_transaction_set, @@global.gtid_executed \
-                 FROM performance_schema.replication_connection_status";
-    let channels: Vec<(bool, String, String)> = conn.rows(query).await?;
-    // Compared here: on MySQL 8.0.26, a condition with GTID_SUBSET has taken a delayed replica for a level one.
-    let is_level = |(is_connected, received, executed): &(bool, String, String)| {
-        let sets = received.parse().ok().zip(executed.parse::<GtidSet>().ok());
-        *is_connected && sets.is_some_and(|(received, executed)| executed.contains(&received))
-    };
-    Ok(!channels.iter().all(is_level))
+    let query = "SELECT service_state = 'ON', received_transaction_set FROM performance_schema.replication_connection_status";
+    for (is_connected, received) in conn.rows::<(bool, String)>(query).await? {
+        let Some(received) = received.parse::<GtidSet>().ok().filter(|_| is_connected) else {
+            return Ok(true);
+        };
+        let wait = format!("SELECT WAIT_FOR_EXECUTED_GTID_SET('{received}', {APPLY_SECONDS})");
+        if conn.rows::<u8>(&wait).await? != [0] {
+            return Ok(true);
+        }
+    }
+    Ok(false)
 }
 
 /// Whether the applier has stopped because a definer has lost rights.
@@ -131,7 +135,7 @@ pub async fn start_with_loan(
         }
         control::start_sql_thread(&mut conn).await?;
         let wait = format!(
-            "DO (SELECT WAIT_FOR_EXECUTED_GTID_SET(received_transaction_set, {LOAN_SECONDS}) FROM performance_schema.replication_connection_status)"
+            "DO (SELECT WAIT_FOR_EXECUTED_GTID_SET(received_transaction_set, {APPLY_SECONDS}) FROM performance_schema.replication_connection_status)"
         );
         conn.execute(&wait).await
     };
