@@ -94,6 +94,8 @@ class Sandbox:
             r"(?<=-h )HOST\b": lambda: "127.0.0.1",
             r"\b15306\b": lambda: str(self.base_port + ROUTER_OFFSET),
             r"(?<= )-p(?= )": lambda: f"-p{PASSWORD}",
+            # Other pages have spread a keyspace over two replica sets, which the reader of this one need not have done.
+            r"^vtctl restore replica-set\b": lambda: "vtctl restore replica-set --accept-partial-keyspaces",
             r"^vtctl local up\b": lambda: f"vtctl local up --base-port {self.base_port} --timeout {COMMAND_SECONDS - 30}",
         }
         text = command.text

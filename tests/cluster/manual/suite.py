@@ -51,9 +51,8 @@ HOW_TO = [
     Page("docs/sharding/sharding.md", after="shard-a-running-database"),
     Page("docs/sharding/sharded-schema.md", after="sharding", keyspace="shop"),
     Page("docs/sharding/sharded-sql.md", after="sharding", keyspace="shop"),
-    # It restores `main` alone, so no keyspace may lie on a second replica set yet.
-    Page("docs/operations/backups.md"),
     Page("docs/sharding/grow.md", after="sharding"),
+    Page("docs/operations/backups.md"),
 ]
 
 
